@@ -181,6 +181,9 @@ type ShowRoom struct {
 	// Known is the Result.LastEvent of an earlier answer, or 0. If it is still the same, the member list
 	// is left out. As with Also, no protocol carries it.
 	Known MessageID `cbor:"-"`
+	// Only, if set, limits the member list to the users with this role. Otherwise, bans and invitations
+	// are the first to be left out of a truncated list. As with Also, no protocol carries it.
+	Only RoomRole `cbor:"-"`
 }
 
 // Mark advances a user's read marker in a conversation to UpTo. The marker never moves back.

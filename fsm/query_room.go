@@ -95,7 +95,8 @@ func (f *FSM) showRoom(q parley.ShowRoom) parley.Result {
 	out.Members = make([]parley.RoomMembership, 0, len(r.members))
 	inside := q.All || r.members[by].role >= parley.RoomMember // outsiders do not see who is invited or banned
 	for user, m := range r.members {
-		if inside || m.role >= parley.RoomMember || user == by {
+		visible := inside || m.role >= parley.RoomMember || user == by
+		if visible && (q.Only == parley.RoomNobody || m.role == q.Only) {
 			out.Members = append(out.Members, parley.RoomMembership{User: user, Role: m.role})
 		}
 	}

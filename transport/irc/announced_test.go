@@ -103,21 +103,21 @@ func TestAnnouncedModesCanBeSet(t *testing.T) {
 
 // featureSteps has steps for withRoom that rely on each RPL_ISUPPORT token, as it is announced.
 var featureSteps = map[string][]string{
-	"AWAYLEN=390":             {"bob > AWAY {391*x}", "ann > WHOIS bob", "ann << * 301 ann bob {390*x}"},
-	"BOT=B":                   {"bob > MODE bob +B", "bob > PRIVMSG #a :hi", "ann < @bot= :bob!* PRIVMSG #a :hi"},
-	"CASEMAPPING=ascii":       {"bob > PRIVMSG ANN :hi", "ann < :bob!* PRIVMSG ann :hi", "bob > PRIVMSG #A :hi", "ann < :bob!* PRIVMSG #a :hi"},
-	"CHANLIMIT=#:1000":        {"api bob creates #r 999", "bob > JOIN #more", "bob << * 405 *"},
-	"CHANMODES=Ib,,,imnst":    {"ann > MODE #a bI", "ann < * 368 *", "ann < * 347 *", "ann > MODE #a +imst", "ann < * MODE #a +imst"},
-	"CHANNELLEN=64":           {"ann > JOIN #{63*x}", "ann << * 366 *", "ann > JOIN #{64*x}", "ann < * 403 *"},
-	"CHANTYPES=#":             {"ann > JOIN &a", "ann < * 403 *"},
-	"CHATHISTORY=256":         {"api bob counts #a 300", "ann << @msgid=$LAST * :300", "ann > CHATHISTORY BEFORE #a msgid=$LAST 256", "ann < * :44"},
-	"ELIST=MNU":               {"cy > JOIN #b", "ann > LIST #?,!#b,>1", "ann < * 321 *", "ann < * 322 ann #a 2 *", "ann < * 323 *"},
-	"HOSTLEN=69":              {"connect {64*x}", "ann > WHO {64*x} %h", "ann < * 354 ann user/{64*x}"},
-	"INVEX=I":                 {"ann > MODE #a +iI cy", "cy > JOIN #a", "cy << * 366 *"},
-	"KICKLEN=390":             {"ann > KICK #a bob {391*x}", "bob < * KICK #a bob {390*x}"},
-	"MAXLIST=b:1000,I:100000": nil, // too long for this test: see TestFailLineNamesReason, and the quotas in fsm
-	"MODES=4":                 {"ann > MODE #a +bbbbb p q r s t", "ann < * 407 *", "ann << * +b s!*", "ann ."},
-	"MONITOR=100":             {"ann > MONITOR + " + numbered("u", 100), "ann << * 731 ann u99", "ann > MONITOR + bob", "ann < * 734 ann 100 bob *"},
+	"AWAYLEN=390":           {"bob > AWAY {391*x}", "ann > WHOIS bob", "ann << * 301 ann bob {390*x}"},
+	"BOT=B":                 {"bob > MODE bob +B", "bob > PRIVMSG #a :hi", "ann < @bot= :bob!* PRIVMSG #a :hi"},
+	"CASEMAPPING=ascii":     {"bob > PRIVMSG ANN :hi", "ann < :bob!* PRIVMSG ann :hi", "bob > PRIVMSG #A :hi", "ann < :bob!* PRIVMSG #a :hi"},
+	"CHANLIMIT=#:1000":      {"api bob creates #r 999", "bob > JOIN #more", "bob << * 405 *"},
+	"CHANMODES=Ib,,,imnst":  {"ann > MODE #a bI", "ann < * 368 *", "ann < * 347 *", "ann > MODE #a +imst", "ann < * MODE #a +imst"},
+	"CHANNELLEN=64":         {"ann > JOIN #{63*x}", "ann << * 366 *", "ann > JOIN #{64*x}", "ann < * 403 *"},
+	"CHANTYPES=#":           {"ann > JOIN &a", "ann < * 403 *"},
+	"CHATHISTORY=256":       {"api bob counts #a 300", "ann << @msgid=$LAST * :300", "ann > CHATHISTORY BEFORE #a msgid=$LAST 256", "ann < * :44"},
+	"ELIST=MNU":             {"cy > JOIN #b", "ann > LIST #?,!#b,>1", "ann < * 321 *", "ann < * 322 ann #a 2 *", "ann < * 323 *"},
+	"HOSTLEN=69":            {"connect {64*x}", "ann > WHO {64*x} %h", "ann < * 354 ann user/{64*x}"},
+	"INVEX=I":               {"ann > MODE #a +iI cy", "cy > JOIN #a", "cy << * 366 *"},
+	"KICKLEN=390":           {"ann > KICK #a bob {391*x}", "bob < * KICK #a bob {390*x}"},
+	"MAXLIST=b:1000,I:1000": nil, // too long for this test: see TestFullBanList
+	"MODES=4":               {"ann > MODE #a +bbbbb p q r s t", "ann < * 407 *", "ann << * +b s!*", "ann ."},
+	"MONITOR=100":           {"ann > MONITOR + " + numbered("u", 100), "ann << * 731 ann u99", "ann > MONITOR + bob", "ann < * 734 ann 100 bob *"},
 	"MSGREFTYPES=msgid,timestamp": {
 		"bob > PRIVMSG #a :one", "ann < @msgid=$ONE * :one", "bob > PRIVMSG #a :two", "ann < * :two",
 		"ann > CHATHISTORY AFTER #a msgid=$ONE 1", "ann < * :two",

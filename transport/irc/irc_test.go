@@ -187,14 +187,16 @@ func TestScripts(t *testing.T) {
 	}
 }
 
-// A refusal for which IRC has no numeric is a FAIL line whose code is the reason.
-func TestFailLineNamesReason(t *testing.T) {
+// All bans that MAXLIST allows are listed, although the cluster truncates a room's list of members. One
+// more is refused. IRC has no numeric for that, so it is a FAIL line whose code is the reason.
+func TestFullBanList(t *testing.T) {
 	const maxBans = 1000
 	text := "connect ann standard-replies\nann > JOIN #ops\nann << * 366 *\n"
 	for i := range maxBans {
 		text += fmt.Sprintf("ann > MODE #ops +b troll%d\nann < * MODE #ops +b *\n", i)
 	}
 	text += "ann > MODE #ops +b another\nann < :n1.parley FAIL MODE TOO_MANY_BANS #ops :*\n"
+	text += "ann > MODE #ops b\n" + strings.Repeat("ann < * 367 *\n", maxBans) + "ann < * 368 *\n"
 	file := filepath.Join(t.TempDir(), "script.txt")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)

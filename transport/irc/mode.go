@@ -233,7 +233,7 @@ func (c *conn) listRole(name, sign string) {
 	if sign == "I" {
 		item, end, text = rplInvexList, rplEndOfInvexList, "End of Channel Invite Exception List"
 	}
-	r, err := c.get(parley.ShowRoom{Name: name, By: c.nick})
+	r, err := c.get(parley.ShowRoom{Name: name, By: c.nick, Only: roleOfMode[sign]})
 	if err != nil {
 		c.replyFailure("MODE", r, err, name)
 		return
@@ -243,9 +243,7 @@ func (c *conn) listRole(name, sign string) {
 		return
 	}
 	for _, m := range r.Room.Members {
-		if m.Role == roleOfMode[sign] {
-			c.reply(c.numeric(item, r.Room.Name, m.User+anyHost))
-		}
+		c.reply(c.numeric(item, r.Room.Name, m.User+anyHost))
 	}
 	c.reply(c.numeric(end, r.Room.Name, text))
 }
