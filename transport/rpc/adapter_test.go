@@ -104,7 +104,7 @@ func callFor(r parley.Request) (method string, in, out proto.Message) {
 	case parley.SetDisabled:
 		return parleyv1.ChatService_SetDisabled_FullMethodName, &parleyv1.SetDisabledRequest{User: c.User, Disabled: c.Disabled, Once: once}, &parleyv1.SetDisabledResponse{}
 	case parley.SetRole:
-		return parleyv1.ChatService_SetRole_FullMethodName, &parleyv1.SetRoleRequest{Room: c.Room, By: c.By, User: c.User, Role: parleyv1.RoomRole(c.Role), Once: once}, &parleyv1.SetRoleResponse{}
+		return parleyv1.ChatService_SetRole_FullMethodName, &parleyv1.SetRoleRequest{Room: c.Room, By: c.By, User: c.User, Role: roomRoles[c.Role], Once: once}, &parleyv1.SetRoleResponse{}
 	}
 	return "", nil, nil
 }
@@ -188,7 +188,7 @@ func (a *adapter) Get(ctx context.Context, q parley.Query) (result parley.Result
 		if out, err = a.stub.GetRoom(ctx, &parleyv1.GetRoomRequest{Name: q.Name, By: q.By}); err == nil {
 			result.Room = &parley.Room{Name: out.GetName(), Settings: fromSettings(out.GetSettings()), Messages: out.GetMessages(), Bytes: out.GetBytes(), Removed: out.GetRemoved()}
 			for _, m := range out.GetMembers() {
-				result.Room.Members = append(result.Room.Members, parley.RoomMembership{User: m.GetUser(), Role: parley.RoomRole(m.GetRole())})
+				result.Room.Members = append(result.Room.Members, parley.RoomMembership{User: m.GetUser(), Role: roleOf(m.GetRole())})
 			}
 		}
 	case parley.History:
@@ -304,7 +304,12 @@ func fromWatchResponse(out *parleyv1.WatchResponse) parley.Message {
 	id, _ := parseMessageID(e.GetId())
 	return parley.Message{ID: id, Time: e.GetTime().AsTime(), Event: &parley.Event{
 		Kind: parley.EventKind(e.GetKind()), Conversation: e.GetConversation(), By: e.GetBy(), User: e.GetUser(),
-		Role: parley.RoomRole(e.GetRole()), PreviousRole: parley.RoomRole(e.GetPreviousRole()), TopicChanged: e.GetTopicChanged(),
+		Role: roleOf(e.GetRole()), PreviousRole: roleOf(e.GetPreviousRole()), TopicChanged: e.GetTopicChanged(),
 		Settings: fromSettings(e.GetSettings()),
 	}}
+}
+
+func roleOf(in parleyv1.RoomRole) parley.RoomRole {
+	role, _ := fromRole(in)
+	return role
 }

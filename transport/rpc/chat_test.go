@@ -345,6 +345,15 @@ func TestSenderIsFromInJSON(t *testing.T) {
 	}
 }
 
+// Clients that were compiled before a role was added must still give the roles that they mean.
+func TestRolesKeepTheirNumbers(t *testing.T) {
+	for number, want := range []string{"nobody", "banned", "invited", "member", "moderator", "owner", "speaker"} {
+		if role, known := fromRole(parleyv1.RoomRole(number)); !known || role.String() != want {
+			t.Errorf("%d is the role %v, want %s", number, role, want)
+		}
+	}
+}
+
 func TestListConversationsHasFirstMentionAndActive(t *testing.T) {
 	w := newWorld(t, Config{})
 	w.run(parley.CreateUser{Name: "ann"})

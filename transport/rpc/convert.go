@@ -44,7 +44,7 @@ func toEvent(m parley.Message) *parleyv1.Event {
 	e := m.Event
 	out := &parleyv1.Event{
 		Time: timestamppb.New(m.Time), Kind: string(e.Kind), Conversation: e.Conversation, By: e.By,
-		User: e.User, Role: parleyv1.RoomRole(e.Role), PreviousRole: parleyv1.RoomRole(e.PreviousRole),
+		User: e.User, Role: roomRoles[e.Role], PreviousRole: roomRoles[e.PreviousRole],
 	}
 	if m.ID != 0 {
 		out.Id = m.ID.String()

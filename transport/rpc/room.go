@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -9,6 +10,23 @@ import (
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 	"github.com/parley-chat/parley/internal/transcript"
 )
+
+// roomRoles has the API's number for each role. Compiled clients depend on these numbers, so a role that
+// was added later has a higher one, whatever its rank.
+var roomRoles = []parleyv1.RoomRole{
+	parley.RoomNobody:    parleyv1.RoomRole_ROOM_ROLE_UNSPECIFIED,
+	parley.RoomBanned:    parleyv1.RoomRole_ROOM_ROLE_BANNED,
+	parley.RoomInvited:   parleyv1.RoomRole_ROOM_ROLE_INVITED,
+	parley.RoomMember:    parleyv1.RoomRole_ROOM_ROLE_MEMBER,
+	parley.RoomSpeaker:   parleyv1.RoomRole_ROOM_ROLE_SPEAKER,
+	parley.RoomModerator: parleyv1.RoomRole_ROOM_ROLE_MODERATOR,
+	parley.RoomOwner:     parleyv1.RoomRole_ROOM_ROLE_OWNER,
+}
+
+func fromRole(role parleyv1.RoomRole) (_ parley.RoomRole, known bool) {
+	i := slices.Index(roomRoles, role)
+	return parley.RoomRole(i), i >= 0
+}
 
 func fromSettings(s *parleyv1.RoomSettings) parley.RoomSettings {
 	return parley.RoomSettings{
@@ -64,11 +82,11 @@ func (c *chat) DeleteRoom(ctx context.Context, in *parleyv1.DeleteRoomRequest) (
 }
 
 func (c *chat) SetRole(ctx context.Context, in *parleyv1.SetRoleRequest) (*parleyv1.SetRoleResponse, error) {
-	role := in.GetRole()
-	if role < 0 || role > parleyv1.RoomRole_ROOM_ROLE_OWNER {
+	role, known := fromRole(in.GetRole())
+	if !known {
 		return nil, newStatus(parley.CodeBadRequest, "this role is unknown")
 	}
-	cmd := parley.SetRole{Room: in.GetRoom(), By: in.GetBy(), User: in.GetUser(), Role: parley.RoomRole(role)}
+	cmd := parley.SetRole{Room: in.GetRoom(), By: in.GetBy(), User: in.GetUser(), Role: role}
 	_, err := c.g.do(ctx, cmd, in.GetOnce())
 	return &parleyv1.SetRoleResponse{}, err
 }
@@ -105,7 +123,7 @@ func (c *chat) GetRoom(ctx context.Context, in *parleyv1.GetRoomRequest) (*parle
 		Settings: toSettings(r.Room.Settings), Removed: r.Room.Removed,
 	}
 	for _, m := range r.Room.Members {
-		out.Members = append(out.Members, &parleyv1.RoomMember{User: m.User, Role: parleyv1.RoomRole(m.Role)})
+		out.Members = append(out.Members, &parleyv1.RoomMember{User: m.User, Role: roomRoles[m.Role]})
 	}
 	return out, nil
 }

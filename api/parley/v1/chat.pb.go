@@ -236,7 +236,7 @@ func (Role) EnumDescriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{1}
 }
 
-// RoomRole is the role of a user in a room.
+// RoomRole is the role of a user in a room. The roles are listed by rank, which their numbers do not show.
 type RoomRole int32
 
 const (
@@ -249,11 +249,11 @@ const (
 	// May speak and read.
 	RoomRole_ROOM_ROLE_MEMBER RoomRole = 3
 	// May also speak in a moderated room.
-	RoomRole_ROOM_ROLE_SPEAKER RoomRole = 4
+	RoomRole_ROOM_ROLE_SPEAKER RoomRole = 6
 	// May also invite, remove and ban users, make members speakers, and change the settings.
-	RoomRole_ROOM_ROLE_MODERATOR RoomRole = 5
+	RoomRole_ROOM_ROLE_MODERATOR RoomRole = 4
 	// May do everything.
-	RoomRole_ROOM_ROLE_OWNER RoomRole = 6
+	RoomRole_ROOM_ROLE_OWNER RoomRole = 5
 )
 
 // Enum value maps for RoomRole.
@@ -263,18 +263,18 @@ var (
 		1: "ROOM_ROLE_BANNED",
 		2: "ROOM_ROLE_INVITED",
 		3: "ROOM_ROLE_MEMBER",
-		4: "ROOM_ROLE_SPEAKER",
-		5: "ROOM_ROLE_MODERATOR",
-		6: "ROOM_ROLE_OWNER",
+		6: "ROOM_ROLE_SPEAKER",
+		4: "ROOM_ROLE_MODERATOR",
+		5: "ROOM_ROLE_OWNER",
 	}
 	RoomRole_value = map[string]int32{
 		"ROOM_ROLE_UNSPECIFIED": 0,
 		"ROOM_ROLE_BANNED":      1,
 		"ROOM_ROLE_INVITED":     2,
 		"ROOM_ROLE_MEMBER":      3,
-		"ROOM_ROLE_SPEAKER":     4,
-		"ROOM_ROLE_MODERATOR":   5,
-		"ROOM_ROLE_OWNER":       6,
+		"ROOM_ROLE_SPEAKER":     6,
+		"ROOM_ROLE_MODERATOR":   4,
+		"ROOM_ROLE_OWNER":       5,
 	}
 )
 
@@ -7626,9 +7626,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x10ROOM_ROLE_BANNED\x10\x01\x12\x15\n" +
 	"\x11ROOM_ROLE_INVITED\x10\x02\x12\x14\n" +
 	"\x10ROOM_ROLE_MEMBER\x10\x03\x12\x15\n" +
-	"\x11ROOM_ROLE_SPEAKER\x10\x04\x12\x17\n" +
-	"\x13ROOM_ROLE_MODERATOR\x10\x05\x12\x13\n" +
-	"\x0fROOM_ROLE_OWNER\x10\x062\x92\x1b\n" +
+	"\x11ROOM_ROLE_SPEAKER\x10\x06\x12\x17\n" +
+	"\x13ROOM_ROLE_MODERATOR\x10\x04\x12\x13\n" +
+	"\x0fROOM_ROLE_OWNER\x10\x052\x92\x1b\n" +
 	"\vChatService\x12I\n" +
 	"\n" +
 	"CreateUser\x12\x1c.parley.v1.CreateUserRequest\x1a\x1d.parley.v1.CreateUserResponse\x12I\n" +
