@@ -277,12 +277,15 @@ type History struct {
 type Search struct {
 	By     string    // the reader. The [Service] of a login sets it
 	Words  []string  // all must occur in the body or file name; at most 16, of 256 bytes each
-	From   string    // only from this user, or from a webhook with this AttrName; "me": from By; "": from anybody
+	From   string    // only from "user" or "@user", or a webhook with this AttrName; "me": from By; "": from anybody
 	In     string    // only in "#room", with "@user", or in both for a name without a sign; "": in all
 	Since  time.Time // only from this time on
 	Until  time.Time // only before this time; zero: no such limit
 	Before MessageID // only messages before it; 0: no such limit
 	Limit  int       // maximum number of messages; 0 means the maximum of the service
+	// ExactIn keeps In from standing for a similar name, as #zurich does for #zürich if the user is in no
+	// #zurich. The [Service] of a token for one room sets it: no protocol carries it.
+	ExactIn bool `cbor:"-"`
 }
 
 func (CreateRoom) command() {}

@@ -105,7 +105,7 @@ func continueAt(r parley.Result, before uint64) parley.Result {
 // or nil with the final result.
 func (f *FSM) newSearch(q parley.Search) (*search, parley.Result) {
 	tooLong := func(word string) bool { return len(word) > maxWord }
-	if len(q.Words) > maxWords || tooLong(q.From) || slices.ContainsFunc(q.Words, tooLong) {
+	if len(q.Words) > maxWords || tooLong(q.From) || tooLong(q.In) || slices.ContainsFunc(q.Words, tooLong) {
 		detail := fmt.Sprintf("the search is too long: limit %d words of %d bytes", maxWords, maxWord)
 		return nil, parley.Result{Code: parley.CodeBadPattern, Reason: parley.ReasonSearchTooLong, Detail: detail}
 	}
@@ -127,7 +127,7 @@ func (f *FSM) newSearch(q parley.Search) (*search, parley.Result) {
 		return nil, parley.Refusal(NoSuchUser(q.By))
 	}
 	if q.In != "" {
-		conversations = conversationsMeant(q.In, conversations)
+		conversations = conversationsMeant(q, conversations)
 	}
 	s.from = f.newSenderFilter(q.From, user)
 	readable := 0
@@ -158,19 +158,27 @@ func (f *FSM) conversationsOf(user string) (parley.Incarnation, []string) {
 }
 
 // conversationsMeant returns those of a user's conversations that [parley.Search.In] stands for.
-func conversationsMeant(in string, all []string) []string {
-	keys := []string{name.Key(strings.TrimPrefix(in, "@"))}
-	isBare := !strings.HasPrefix(in, "@") && !isRoom(in)
-	if isBare {
-		keys = append(keys, name.Key("#"+in))
+// Accents count only if one of them has exactly that name.
+func conversationsMeant(q parley.Search, all []string) []string {
+	names := []string{strings.TrimPrefix(q.In, "@")}
+	if !strings.HasPrefix(q.In, "@") && !isRoom(q.In) {
+		names = append(names, "#"+q.In)
 	}
-	meant := slices.DeleteFunc(slices.Clone(all), func(c string) bool { return !slices.Contains(keys, c) })
-	// A name with # must be exact, because a token that is restricted to a room was checked against it.
-	if len(meant) > 0 || !isBare {
-		return meant
+	var exact, similar []string
+	for _, wanted := range names {
+		key, folded := name.Key(wanted), fold.String(wanted)
+		for _, c := range all {
+			if c == key {
+				exact = append(exact, c)
+			} else if fold.String(c) == folded {
+				similar = append(similar, c)
+			}
+		}
 	}
-	folded := fold.String(in)
-	return slices.DeleteFunc(all, func(c string) bool { return fold.String(strings.TrimPrefix(c, "#")) != folded })
+	if len(exact) > 0 || q.ExactIn {
+		return exact
+	}
+	return similar
 }
 
 // explainNoConversation returns the result of a search whose In is none of the user's conversations.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/fold"
@@ -104,13 +105,13 @@ type senderFilter struct {
 // newSenderFilter returns the filter for the name from, in a search of the user with the key reader.
 // Accents count only if a user has exactly that name: "rene" finds René, unless there is also a Rene.
 func (f *FSM) newSenderFilter(from, reader string) (s senderFilter) {
+	if name.Same(from, "me") { // even if somebody has taken that name
+		from = reader
+	}
+	from = strings.TrimPrefix(from, "@")
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	box := f.st.directory.get(name.Key(from))
-	if box == nil && name.Same(from, "me") {
-		box = f.st.directory.get(reader)
-	}
-	if box != nil {
+	if box := f.st.directory.get(name.Key(from)); box != nil {
 		_, s.user = f.st.directory.names(box)
 	}
 	s.folded = fold.Append(nil, []byte(cmp.Or(s.user, from)))

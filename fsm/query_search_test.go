@@ -141,28 +141,31 @@ func TestSearchFindsPhrasesAcrossMarkup(t *testing.T) {
 func TestSearchTakesNamesAsPeopleWriteThem(t *testing.T) {
 	s := newScript(t)
 	for _, line := range []string{
-		"create ann", "create ops", "create José", "create Rene", "create René", "create quiet",
+		"create ann", "create ops", "create José", "create Rene", "create René", "create quiet", "create Me",
 		"room ann #ops open 0", "room ann #Zürich open 0", "room ops #closed invite 0", "role ops #closed ann invited",
 		"send ann #ops room", "send ops ann dm", "send ann #Zürich city", "send ops #closed secret",
-		"send José ann josé", "send Rene ann rene", "send René ann rené",
+		"send José ann josé", "send Rene ann rene", "send René ann rené", "send Me ann me",
 	} {
 		s.line(line)
 	}
 	for in, want := range map[string]string{
 		"#ops": "room", "@ops": "dm", "OPS": "room,dm", "zurich": "city", "jose": "josé", "rene": "rene", "quiet": "",
+		"#zurich": "city", "@jose": "josé", "@rene": "rene",
 	} {
 		if got := bodiesFound(t, s.f, parley.Search{By: "ann", In: in}); got != want {
 			t.Errorf("in:%s finds %q, want %q", in, got, want)
 		}
 	}
-	for from, want := range map[string]string{"jose": "josé", "rene": "rene", "RENÉ": "rené", "me": "room,city", "an": ""} {
+	for from, want := range map[string]string{
+		"jose": "josé", "@jose": "josé", "rene": "rene", "RENÉ": "rené", "me": "room,city", "@me": "me", "an": "",
+	} {
 		if got := bodiesFound(t, s.f, parley.Search{By: "ann", From: from}); got != want {
 			t.Errorf("from:%s finds %q, want %q", from, got, want)
 		}
 	}
 	for in, want := range map[string]string{
 		"closed": "only members", "nobody": "no room or user is named", "@closed": "no user is named",
-		"#zurich": "no room is named", // or a token for a deleted room could read another one
+		"#jose": "no room is named", "@zurich": "no user is named", strings.Repeat("x", maxWord+1): "too long",
 	} {
 		r, _ := s.f.Get(parley.Search{By: "ann", In: in})
 		if !strings.Contains(fmt.Sprint(r.Err()), want) {

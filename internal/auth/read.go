@@ -96,6 +96,7 @@ func (s *service) setReader(q parley.Query) parley.Query {
 		return q
 	case parley.Search:
 		q.By = by(q.By)
+		q.ExactIn = s.room != ""
 		if s.room != "" && (q.In == "" || name.Same("#"+q.In, s.room)) {
 			q.In = s.room
 		}

@@ -755,6 +755,25 @@ func TestSendOnlyTokenGetsOnlyItsOwnReports(t *testing.T) {
 	}
 }
 
+// A search takes #zurich for #zürich, but a token for the one must not read the other.
+func TestTokenSearchesNoSimilarRoom(t *testing.T) {
+	s := newStage(t, parley.Policy{}, "ann")
+	ann := s.as["ann"]
+	s.must(ann, parley.CreateRoom{Name: "#zürich", By: "ann"})
+	s.must(ann, parley.Send{To: "#zürich", Body: "secret"})
+	s.must(ann, parley.CreateRoom{Name: "#zurich", By: "ann"})
+	token := parley.Token{Scope: parley.ScopeRead, Room: "#zurich"}
+	text := token.Issue("ann")
+	s.must(ann, parley.AddToken{User: "ann", Token: token})
+	s.must(ann, parley.DeleteRoom{Name: "#zurich", By: "ann"})
+	bot := s.login(parley.Credentials{Token: text})
+	for _, in := range []string{"", "zurich", "#zurich"} {
+		if r, err := bot.Get(s.ctx, parley.Search{In: in}); err != nil || r.Code != parley.CodeNoSuchUser {
+			t.Errorf("a search in %q finds %v: %v, %v", in, r.Messages, r.Code, err)
+		}
+	}
+}
+
 // TestTokenForOneRoom: such a token can be used for nothing else.
 func TestTokenForOneRoom(t *testing.T) {
 	s := newStage(t, parley.Policy{}, "ann")

@@ -50,7 +50,7 @@ func ParseSearch(text string, now time.Time) (q parley.Search, err error) {
 	if err != nil {
 		return q, errors.New(strings.NewReplacer("--since", "since", "--until", "until", "'", `"`).Replace(err.Error()))
 	}
-	q.From, q.In, q.Since, q.Until = strings.TrimPrefix(filters["from"], "@"), filters["in"], p.Since, p.Until
+	q.From, q.In, q.Since, q.Until = filters["from"], filters["in"], p.Since, p.Until
 	return q, nil
 }
 
