@@ -21,7 +21,7 @@ const (
 	searchTime = 100 * time.Millisecond // time budget for one page of search results
 	maxWords   = 16                     // words in one search
 	maxWord    = 256                    // bytes of one search word
-	stepBytes  = 32 << 10               // bytes of messages scanned in one step, which may hold the lock
+	stepBytes  = 32 << 10               // bytes of messages scanned in one step
 	maxEdited  = 100                    // edited messages of one mailbox that a search tracks individually
 )
 
@@ -43,6 +43,17 @@ type search struct {
 	// The size scanned and the candidates found in the current step.
 	bytes      int
 	candidates []candidate
+
+	// The messages that scanRecent has copied in the current step, and the buffer for their texts.
+	recent []recentMessage
+	texts  []byte
+}
+
+// recentMessage is a copy of a message in a delta.
+type recentMessage struct {
+	id     uint64
+	header messageHeader
+	text   []byte
 }
 
 // searchedMailbox is a room or a DM history that a search covers.
@@ -230,21 +241,29 @@ func (s *search) markLaterEdits(l editIndex, last uint64) (maybeEditedUpTo uint6
 	return 0
 }
 
-// scanRecent begins a step of the search by scanning the two deltas. It runs under the state's lock.
+// scanRecent begins a step of the search by copying messages from the two deltas. It runs under the
+// state's lock, so it must not match them: a crafted text can take a tenth of a second.
 func (s *search) scanRecent(st *state) {
-	s.bytes, s.candidates = 0, s.candidates[:0]
+	s.bytes, s.candidates, s.recent, s.texts = 0, s.candidates[:0], s.recent[:0], s.texts[:0]
 	for _, d := range [...]*delta{st.active, st.older} {
 		for pos, value := range d.mail.before(s.before) {
-			if h, text, _ := openRecent(value); !s.scan(pos, &h, text) {
+			h, text, _ := openRecent(value)
+			if !s.advance(pos, &h, len(text)) {
 				return
 			}
+			s.texts = append(s.texts, text...)
+			s.recent = append(s.recent, recentMessage{s.before, h, s.texts[len(s.texts)-len(text):]})
 		}
 		s.before = min(s.before, d.from)
 	}
 }
 
-// scanStored uses the rest of a step's budget to scan the checkpoint. It runs without the lock.
+// scanStored examines what scanRecent has copied, and uses the rest of the step's budget to scan the
+// checkpoint. It runs without the lock.
 func (s *search) scanStored(tx *bbolt.Tx) (r parley.Result, err error) {
+	for _, m := range s.recent {
+		s.examine(m.id, &m.header, m.text)
+	}
 	if s.bytes >= stepBytes || s.before <= s.floor {
 		return r, nil
 	}
@@ -259,17 +278,18 @@ func (s *search) scanStored(tx *bbolt.Tx) (r parley.Result, err error) {
 		if !ok {
 			return r, bucketMail.malformed(key)
 		}
-		if !s.scan(binary.BigEndian.Uint64(key), &h, text) {
+		if !s.advance(binary.BigEndian.Uint64(key), &h, len(text)) {
 			return r, nil
 		}
+		s.examine(s.before, &h, text)
 	}
 	s.before = 0
 	return r, nil
 }
 
-// scan examines the next older message, and collects it if it is a candidate. It returns false if
+// advance moves the cursor to the next older message, whose text has size bytes. It returns false if
 // the step must end before this message. A step never ends between the copies of a direct message.
-func (s *search) scan(pos uint64, h *messageHeader, text []byte) bool {
+func (s *search) advance(pos uint64, h *messageHeader, size int) bool {
 	id := pos &^ copyMask
 	switch {
 	case id < s.floor || h.time < s.since:
@@ -278,7 +298,12 @@ func (s *search) scan(pos uint64, h *messageHeader, text []byte) bool {
 	case id != s.before && s.bytes >= stepBytes:
 		return false
 	}
-	s.before, s.bytes = id, s.bytes+maxHeaderLen+len(text)
+	s.before, s.bytes = id, s.bytes+maxHeaderLen+size
+	return true
+}
+
+// examine collects a message if it is a candidate. It must get the messages from newest to oldest.
+func (s *search) examine(id uint64, h *messageHeader, text []byte) {
 	box, readable := s.boxes[h.box]
 	sender, attributes, body := text[:h.senderLen], text[h.senderLen:][:h.attrLen], text[h.senderLen:][h.attrLen:]
 	switch {
@@ -293,7 +318,6 @@ func (s *search) scan(pos uint64, h *messageHeader, text []byte) bool {
 			s.candidates = append(s.candidates, candidate{parley.MessageID(id), box.conversation})
 		}
 	}
-	return true
 }
 
 // matches reports whether a candidate really matches the search, with its latest edit applied.

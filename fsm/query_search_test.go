@@ -84,6 +84,23 @@ func TestSearchFindsMoreEditsThanItTracks(t *testing.T) {
 	}
 }
 
+// Anybody can send a text that is slow to match, and search for it. That must not hold up commands.
+func TestSearchMatchesNothingUnderTheLock(t *testing.T) {
+	s := newScript(t)
+	s.line("create ann")
+	s.line("send ann ann hello")
+	search, _ := s.f.newSearch(parley.Search{By: "ann", Words: []string{"hello"}})
+	s.f.query(func(st *state) {
+		search.scanRecent(st)
+		if len(search.folded) > 0 {
+			t.Errorf("%q was matched under the lock", search.folded)
+		}
+	}, search.scanStored)
+	if len(search.candidates) == 0 {
+		t.Error("the message was not found")
+	}
+}
+
 func TestSearchFindsNamesOfFiles(t *testing.T) {
 	s := newScript(t)
 	for _, line := range []string{
