@@ -187,6 +187,32 @@ func TestScripts(t *testing.T) {
 	}
 }
 
+// The scripts run in parallel in one cluster. With a user in common, they would fail only now and then.
+func TestScriptsShareNoUsers(t *testing.T) {
+	namesUser := regexp.MustCompile(`(?m)^(?:connect|api|\S+ > NICK) :?(\w+)`)
+	files, err := filepath.Glob("testdata/*.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	scriptOf := make(map[string]string)
+	for _, file := range files {
+		if strings.HasSuffix(file, ".virtual.txt") { // has a cluster of its own
+			continue
+		}
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range namesUser.FindAllSubmatch(text, -1) {
+			user := string(bytes.ToLower(m[1]))
+			if other := scriptOf[user]; other != "" && other != file {
+				t.Errorf("%s is a user in %s and in %s: rename one", user, other, file)
+			}
+			scriptOf[user] = file
+		}
+	}
+}
+
 // All bans that MAXLIST allows are listed, although the cluster truncates a room's list of members. One
 // more is refused. IRC has no numeric for that, so it is a FAIL line whose code is the reason.
 func TestFullBanList(t *testing.T) {
