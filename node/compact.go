@@ -29,13 +29,14 @@ type CompactStep string
 
 // The steps of a compaction.
 const (
-	CompactCatchUp  CompactStep = "catching up"
-	CompactLog      CompactStep = "rewriting the log"
-	CompactFiles    CompactStep = "deleting files"
-	CompactState    CompactStep = "rewriting the state"
-	CompactTransfer CompactStep = "waiting for a backup or a snapshot to end"
-	CompactDone     CompactStep = "compacted"
-	CompactFailed   CompactStep = "not compacted"
+	CompactCatchUp    CompactStep = "catching up"
+	CompactFiles      CompactStep = "deleting files"
+	CompactCheckpoint CompactStep = "writing a checkpoint"
+	CompactLog        CompactStep = "rewriting the log"
+	CompactState      CompactStep = "rewriting the state"
+	CompactTransfer   CompactStep = "waiting for a backup or a snapshot to end"
+	CompactDone       CompactStep = "compacted"
+	CompactFailed     CompactStep = "not compacted"
 )
 
 // Ended reports whether the compaction has succeeded or failed.

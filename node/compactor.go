@@ -140,6 +140,7 @@ func (n *Node) compactData(ctx context.Context, index uint64, report func(Compac
 	if err := n.purgeFiles(ctx, report); err != nil {
 		return err
 	}
+	report(Compaction{Step: CompactCheckpoint})
 	keep, err := n.prepareLogCut(ctx) // only now, because the log grows while purgeFiles waits for a backup
 	if err != nil {
 		return err
