@@ -91,6 +91,8 @@ type Actor struct {
 	// Credential identifies the password or token that was used to log in, so that the cluster can
 	// tell when it is no longer valid. It is [Account.Changed], [Account.CompanyCredential] or the [TokenID].
 	Credential uint64
+	// ByToken says that Credential is a [TokenID]. Clients choose those, so one can equal any other credential.
+	ByToken bool
 	// Root stands for whoever can open the admin socket of a node, and for the cluster itself. It is no user.
 	Root bool
 }

@@ -54,15 +54,15 @@ func authorize(st *state, o *op) reply {
 // webhook has logged in is still valid.
 func (st *state) loginIsValid(a *actor) bool {
 	l := st.login(a.name)
-	if l == nil || l.incarnation != a.incarnation {
+	if l == nil || l.incarnation != a.incarnation || l.disabled {
 		return false
 	}
-	byPassword := a.credential == l.passwordChanged && l.hasPassword()
-	if byPassword || a.credential != 0 && a.credential == st.company.credential(a.name) {
-		return !l.disabled
+	if a.byToken {
+		t := st.tokenOf(a)
+		return t != nil && !expired(t.expires, st.now) && t.isWebhook() == a.isWebhook()
 	}
-	t := l.token(parley.TokenID(a.credential))
-	return t != nil && !expired(t.expires, st.now) && !l.disabled && t.isWebhook() == a.isWebhook()
+	byPassword := a.credential == l.passwordChanged && l.hasPassword()
+	return byPassword || a.credential != 0 && a.credential == st.company.credential(a.name)
 }
 
 // actsAsAdministrator reports whether a valid login is that of an administrator, with the password or a
@@ -71,7 +71,7 @@ func (st *state) actsAsAdministrator(a *actor) bool {
 	if a.kind != asUser || !st.administrators[a.name] {
 		return false
 	}
-	t := st.login(a.name).token(parley.TokenID(a.credential))
+	t := st.tokenOf(a)
 	return t == nil || t.scope == parley.ScopeFull
 }
 

@@ -47,7 +47,7 @@ func (c *chat) login(name string) *parley.Actor {
 	a, _ := c.state.Account(name)
 	switch {
 	case isRoom(name) && len(a.Tokens) > 0:
-		return &parley.Actor{User: a.Name, Incarnation: a.Incarnation, Credential: uint64(a.Tokens[0].Hash.ID())}
+		return &parley.Actor{User: a.Name, Incarnation: a.Incarnation, Credential: uint64(a.Tokens[0].Hash.ID()), ByToken: true}
 	case a.Verifier != "":
 		return &parley.Actor{User: a.Name, Incarnation: a.Incarnation, Credential: a.Changed}
 	}

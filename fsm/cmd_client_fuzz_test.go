@@ -168,10 +168,10 @@ func (c *clients) batch() *Batch {
 			a, _ := c.state.Account(c.name())
 			r.As = &parley.Actor{User: a.Name, Incarnation: a.Incarnation, Credential: a.Changed}
 			if len(a.Tokens) > 0 && c.roll(2) == 1 {
-				r.As.Credential = uint64(a.Tokens[0].Hash.ID())
+				r.As.Credential, r.As.ByToken = uint64(a.Tokens[0].Hash.ID()), true
 			}
 		case 4:
-			r.As = &parley.Actor{User: c.name(), Incarnation: parley.Incarnation(c.number()), Credential: c.number()}
+			r.As = &parley.Actor{User: c.name(), Incarnation: parley.Incarnation(c.number()), Credential: c.number(), ByToken: c.number()%2 == 0}
 		}
 		if send, ok := r.Command.(parley.Send); ok && r.As != nil {
 			send.From = r.As.User // as package auth does

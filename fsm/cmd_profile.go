@@ -72,10 +72,9 @@ func (c *setProfileCmd) deviceState(st *state, from origin) deviceState {
 	if old := st.profiles.of[c.User].item(c.Item); old.value == c.Value {
 		d = *old.device
 	}
-	l := st.login(c.User)
-	d.unprotected = l == nil
+	d.unprotected = st.login(c.User) == nil
 	d.token = 0
-	if l.token(parley.TokenID(from.as.credential)) != nil {
+	if from.as.byToken {
 		d.token = parley.TokenID(from.as.credential)
 	}
 	return d

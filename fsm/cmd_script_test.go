@@ -116,6 +116,7 @@ func (s *script) line(line string) string {
 			w = w[2:]
 		} else {
 			r.As = &parley.Actor{User: w[1], Incarnation: parley.Incarnation(s.pos(w[2])), Credential: s.credential(w[3])}
+			r.As.ByToken = w[3] != "" && !strings.Contains(w[3], ".")
 			w = w[4:]
 		}
 	}

@@ -21,7 +21,7 @@ func (t *token) isWebhook() bool { return t.scope == parley.ScopeSend && t.room 
 
 // tokenOf returns the token with which a user or a webhook has logged in, or nil if it used none.
 func (st *state) tokenOf(a *actor) *token {
-	if a.kind != asUser {
+	if !a.byToken {
 		return nil
 	}
 	return st.login(a.name).token(parley.TokenID(a.credential))

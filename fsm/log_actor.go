@@ -14,6 +14,7 @@ type actor struct {
 	name        string             // the user's case-folded name; for a webhook, that of its room
 	incarnation parley.Incarnation // tells the user from earlier users with the same name
 	credential  uint64             // ID of the login's token, or the position at which its password was set
+	byToken     bool               // whether credential is the ID of a token
 }
 
 type actorKind uint8
@@ -39,13 +40,14 @@ func (a *actor) owner() uint64 {
 	return 0
 }
 
-// append encodes the actor for a log entry: a user as name, incarnation and credential, and
+// append encodes the actor for a log entry: a user as name, incarnation, credential and its kind, and
 // root as an empty name. Anonymous actors are never encoded.
 func (a *actor) append(dst []byte) []byte {
 	dst = appendString(dst, a.name)
 	if a.kind == asUser {
 		dst = binary.AppendUvarint(dst, uint64(a.incarnation))
 		dst = binary.AppendUvarint(dst, a.credential)
+		dst = appendBool(dst, a.byToken)
 	}
 	return dst
 }
@@ -60,6 +62,7 @@ func readActor(r *reader) actor {
 	a := actor{kind: asUser, name: readName(r)}
 	a.incarnation = parley.Incarnation(r.uvarint())
 	a.credential = r.uvarint()
+	a.byToken = r.bool()
 	if a.incarnation == 0 {
 		r.fail()
 	}
@@ -82,7 +85,7 @@ func checkActor(as *parley.Actor) (actor, reply) {
 	case as.Incarnation == 0:
 		return actor{}, refusedLogin
 	}
-	return actor{kind: asUser, name: key, incarnation: as.Incarnation, credential: as.Credential}, reply{}
+	return actor{kind: asUser, name: key, incarnation: as.Incarnation, credential: as.Credential, byToken: as.ByToken}, reply{}
 }
 
 // isWebhook reports whether the actor is a webhook, which logs in under the name of its room.

@@ -63,7 +63,7 @@ func everyOp() *Batch {
 			panic(fmt.Sprint(answer))
 		}
 	}
-	ann := &parley.Actor{User: "Ann", Incarnation: 4 << 16, Credential: 1 << 40}
+	ann := &parley.Actor{User: "Ann", Incarnation: 4 << 16, Credential: 1 << 40, ByToken: true}
 	admin := &parley.Actor{Root: true}
 	hash := parley.Hash{1, 2, 3, 31: 4}
 	later := epoch.Add(time.Hour)

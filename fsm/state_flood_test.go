@@ -47,7 +47,7 @@ func (a *flood) addWebhook(creator *parley.Actor) *parley.Actor {
 	if r := a.as(creator, parley.AddToken{User: creator.User, Token: token}); r.Code != parley.CodeOK {
 		a.t.Fatal(r.Err())
 	}
-	return &parley.Actor{User: "#ops", Incarnation: a.f.st.directory.get("#ops").incarnation, Credential: uint64(hash.ID())}
+	return &parley.Actor{User: "#ops", Incarnation: a.f.st.directory.get("#ops").incarnation, Credential: uint64(hash.ID()), ByToken: true}
 }
 
 // write sends up to n messages of one size. It reports whether all were accepted.

@@ -111,7 +111,7 @@ func newChatter(t *testing.T, seed uint64) *chatter {
 			t.Fatal(created, r)
 		}
 		incarnation := c.f.st.directory.get(strings.ToLower(room)).incarnation
-		c.logins[room] = &parley.Actor{User: room, Incarnation: incarnation, Credential: uint64(token.Hash.ID())}
+		c.logins[room] = &parley.Actor{User: room, Incarnation: incarnation, Credential: uint64(token.Hash.ID()), ByToken: true}
 	}
 	for _, user := range chatterUsers {
 		c.register(user)

@@ -77,7 +77,7 @@ func samples() []sample {
 		{"do store password", do(parley.StorePassword{User: "ann", Verifier: "$argon2id$", Was: 300, Rehash: true})},
 		{"do refuse", do(parley.Refuse{Code: parley.CodeInviteNeeded})},
 		{"do as", Frame{Kind: KindDo, ID: 1, Request: parley.Request{
-			As: &parley.Actor{User: "ann", Incarnation: 7, Credential: 300}, Command: parley.Send{From: "ann", To: "bob", Body: "hi"}}}},
+			As: &parley.Actor{User: "ann", Incarnation: 7, Credential: 300, ByToken: true}, Command: parley.Send{From: "ann", To: "bob", Body: "hi"}}}},
 		{"do as administrator", Frame{Kind: KindDo, ID: 1, Request: parley.Request{As: &parley.Actor{Root: true}, Command: parley.DeleteUser{Name: "ann"}}}},
 		{"login by password", Frame{Kind: KindLogin, ID: 4, Login: parley.Credentials{User: "ann", Password: "sesame"}}},
 		{"login by token", Frame{Kind: KindLogin, ID: 4, Login: parley.Credentials{Token: "parley_abc"}}},

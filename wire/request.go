@@ -150,11 +150,18 @@ func appendActor(b []byte, a *parley.Actor) []byte {
 	b = appendRaw(b, a.User)
 	b = binary.AppendUvarint(b, uint64(a.Incarnation))
 	b = binary.AppendUvarint(b, a.Credential)
+	b = appendBool(b, a.ByToken)
 	return appendBool(b, a.Root)
 }
 
 func (d *fields) actor() *parley.Actor {
-	return &parley.Actor{User: d.raw(), Incarnation: parley.Incarnation(d.uvarint()), Credential: d.uvarint(), Root: d.bool()}
+	return &parley.Actor{
+		User:        d.raw(),
+		Incarnation: parley.Incarnation(d.uvarint()),
+		Credential:  d.uvarint(),
+		ByToken:     d.bool(),
+		Root:        d.bool(),
+	}
 }
 
 func appendSend(b []byte, c parley.Send) []byte {

@@ -339,6 +339,7 @@ func TestTokenCannotStandInForAnEndedLogin(t *testing.T) {
 	account, _ := s.fake.Account("ann")
 	plant(s.as["ann"], "ann", account.Changed)
 	s.must(s.root, parley.SetPassword{User: "ann", New: "the thief does not know it"})
+	s.wantRefused(s.as["ann"], parley.Send{To: "#room", Body: "still here"}, parley.ReasonLoginExpired)
 	s.wantRefused(s.as["ann"], parley.AddToken{User: "ann"}, parley.ReasonLoginExpired)
 	s.wantRefused(s.as["ann"], parley.LinkCompanyLogin{User: "ann", Proof: s.prove("2", "").Text}, parley.ReasonLoginExpired)
 

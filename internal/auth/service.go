@@ -19,7 +19,6 @@ type service struct {
 
 	// These fields are set only for a user or a webhook that has logged in.
 	key      string // the case-folded name
-	token    bool   // whether the login used a token
 	ticket   bool   // whether the login used a ticket
 	readOnly bool   // whether that ticket is from a stale login
 	company  bool   // whether that ticket is from a company login
@@ -42,6 +41,8 @@ var _ parley.Subscriber = (*service)(nil)
 func (s *service) anonymous() bool { return s.actor == nil }
 
 func (s *service) root() bool { return s.actor != nil && s.actor.Root }
+
+func (s *service) byToken() bool { return s.actor != nil && s.actor.ByToken }
 
 func (s *service) identity() parley.Identity {
 	return parley.Identity{
@@ -107,7 +108,7 @@ func (s *service) credentialIsValid(a *parley.Account) bool {
 	if s.company {
 		return a.CompanyCredential == s.actor.Credential && !a.Disabled
 	}
-	if !s.token {
+	if !s.byToken() {
 		return a.Changed == s.actor.Credential && !a.Disabled
 	}
 	for i := range a.Tokens {
@@ -160,12 +161,6 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 	}
 	if refusal := s.permit(r.Command, rights); refusal.Code != parley.CodeOK {
 		done(refusal, nil)
-		return
-	}
-	// The log names a login by a position or by a token's ID, and clients choose those IDs. So the state machine
-	// can take an ended login for that of a token, which must not keep the rights of the password alive.
-	if rights.NeedsPassword && parley.CodeOf(s.checkLogin()) == parley.CodeUnauthenticated {
-		s.refuse(ctx, r, parley.LoginEnded, done)
 		return
 	}
 	var refusal parley.Result
@@ -282,7 +277,7 @@ func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Res
 		return parley.NeedsAdmin
 	case rights.Access != parley.AccessPublic && s.anonymous() && s.auth.cluster.Policy().Auth == parley.AuthRequired:
 		return parley.NeedsLogin
-	case rights.NeedsPassword && (s.token || s.ticket) && !s.addsTokenWithoutPassword(c):
+	case rights.NeedsPassword && (s.byToken() || s.ticket) && !s.addsTokenWithoutPassword(c):
 		return needsPasswordLogin
 	}
 	send, ok := c.(parley.Send)
@@ -301,7 +296,7 @@ func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Res
 // such a token and no password, and a webhook can do nothing that this token cannot.
 func (s *service) addsTokenWithoutPassword(c parley.Command) bool {
 	add, ok := c.(parley.AddToken)
-	return ok && (s.company || add.Token.IsWebhook() && s.token && s.scope == parley.ScopeFull)
+	return ok && (s.company || add.Token.IsWebhook() && s.byToken() && s.scope == parley.ScopeFull)
 }
 
 // permitScope refuses a request unless the caller's token has the needed scope, or the full one. It
@@ -418,8 +413,6 @@ func (s *service) setPassword(ctx context.Context, c parley.SetPassword) (parley
 		return nil, parley.NeedsOwner, nil
 	case !a.HasPassword() && !s.company: // or a stolen token could be turned into a password
 		return nil, needsCompanyLogin, nil
-	case !a.HasPassword() && !s.credentialIsValid(&a): // as for NeedsPassword in Start
-		return nil, parley.LoginEnded, nil
 	case !a.HasPassword():
 	default:
 		_, err := s.auth.verify(ctx, parley.Credentials{User: c.User, Password: c.Current, Address: s.address})

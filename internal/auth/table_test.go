@@ -229,7 +229,7 @@ UnlinkCompanyLogin P   P   P   P   P   P   P   P   P   +
 RecordSync        P   P   P   P   P   P   P   P   P   +
 RevokeSince       P   P   P   P   P   P   P   P   P   +
 Vouch             P   P   P   P   P   P   P   P   P   P
-LinkCompanyLogin  +   L   +   P   P   P   P   P   P   +
+LinkCompanyLogin  +   +   +   P   P   P   P   P   P   +
 StoreCompanyLink  P   P   P   P   P   P   P   P   P   P
 AddReset          P   P   P   P   P   P   P   P   P   +
 EnableBrowserPush P   P   P   P   P   P   P   P   P   +

@@ -49,7 +49,7 @@ var ticketText = base64.RawURLEncoding
 // clock. Any other ticket must not outlive its hour because of one wrong clock, so it may get none.
 func (auth *Authorizer) newTicket(s *service, readOnly bool) parley.Secret {
 	key := auth.cluster.TicketKey()
-	if key == "" || s.token || s.ticket {
+	if key == "" || s.byToken() || s.ticket {
 		return ""
 	}
 	issued, kind := auth.cluster.Now(), passwordTicket

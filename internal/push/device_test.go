@@ -218,7 +218,7 @@ func TestDeviceGoesWithTheTokenThatAddedIt(t *testing.T) {
 		token.Issue("cy")
 		id := token.Hash.ID()
 		w.do("Cy", parley.AddToken{User: "cy", Token: token})
-		w.actors["token"] = &parley.Actor{User: "Cy", Incarnation: w.actors["Cy"].Incarnation, Credential: uint64(id)}
+		w.actors["token"] = &parley.Actor{User: "Cy", Incarnation: w.actors["Cy"].Incarnation, Credential: uint64(id), ByToken: true}
 		for _, device := range []string{"pager", id.String()} {
 			w.do("token", parley.SetProfile{User: "cy", Item: parley.ItemDevice + device, Value: `{"endpoint":"https://other.test/cy"}`})
 		}

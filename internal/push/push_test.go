@@ -122,7 +122,7 @@ func TestWebhookAlertNotifiesAgainWhenItGrows(t *testing.T) {
 		hook.Issue("ann")
 		w.do("Ann", parley.AddToken{User: "ann", Token: hook})
 		room, _ := w.state.Account("#ops")
-		w.actors["#Ops"] = &parley.Actor{User: "#Ops", Incarnation: room.Incarnation, Credential: uint64(hook.Hash.ID())}
+		w.actors["#Ops"] = &parley.Actor{User: "#Ops", Incarnation: room.Incarnation, Credential: uint64(hook.Hash.ID()), ByToken: true}
 		w.set("Bob", "notify-all:#Ops", "yes")
 		w.send("#Ops", "#ops", "*one*", "alerts=a,f,1,0", "key=k", "kind=notice")
 		w.want(70, "Bob < prometheus (bot) in #Ops: one")

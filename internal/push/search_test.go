@@ -235,7 +235,7 @@ func (s *schedule) pageByWebhook(user, room string) {
 		token := parley.Token{Hash: parley.Hash{byte(1 + len(s.hooks))}, Scope: parley.ScopeSend, Room: room, Urgent: true}
 		s.do(s.login(user), parley.AddToken{User: user, Token: token})
 		account, _ := s.state.Account(room)
-		actor := &parley.Actor{User: room, Incarnation: account.Incarnation, Credential: uint64(token.Hash.ID())}
+		actor := &parley.Actor{User: room, Incarnation: account.Incarnation, Credential: uint64(token.Hash.ID()), ByToken: true}
 		s.hooks = append(s.hooks, hook{actor, user, s.login(user).Incarnation})
 	}
 	h := s.hooks[max(0, len(s.hooks)-1-s.rand.IntN(2))]
