@@ -21,6 +21,10 @@ func newMetrics(reg prometheus.Registerer) metrics {
 			Name: "parley_company_logins_total", Help: "Company logins by outcome: ok, refused, or unavailable if the provider was.",
 		}, []string{"outcome"}),
 	}
+	// A series must exist before its first event, or Prometheus's increase() misses that event.
+	for _, outcome := range []string{"ok", "refused", "unavailable"} {
+		m.company.WithLabelValues(outcome)
+	}
 	if reg != nil {
 		reg.MustRegister(m.logins, m.company)
 	}
