@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/internal/cli"
 	"github.com/parley-chat/parley/internal/local"
@@ -195,6 +196,14 @@ func (d *devCluster) awaitReady(ctx context.Context, c *local.Cluster) error {
 	}
 	defer s.Close()
 	status, err := cli.AwaitLeader(ctx, cli.StatusOf(s))
+	if parley.CodeOf(err) == parley.CodeUnauthenticated { // only the leader's name is missing: each node has reported one
+		_, err = fmt.Fprintf(d.Stdout, "ready: logins are required; open http://%s, or try: parley chat --user NAME --servers %s\n",
+			c.Servers()[0], strings.Join(c.Servers(), ","))
+		if d.share && err == nil {
+			_, err = fmt.Fprintln(d.Stdout, "everybody on your network can open this link, and log in")
+		}
+		return err
+	}
 	if err == nil {
 		err = cli.CheckQuorum(status.Members)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/parley-chat/parley/internal/cli"
 	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/internal/server"
 )
 
 // TestMain installs the test binary as "parley" in PATH, for the scripts and for the clusters that
@@ -255,6 +256,22 @@ func TestDevKeepsDataAcrossRestarts(t *testing.T) {
 		t.Errorf("status %d: %s%s", status, out, errs)
 	}
 	d.stop()
+}
+
+// TestDevStartsWhenLoginsAreRequired: dev itself has no login.
+func TestDevStartsWhenLoginsAreRequired(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("starts a cluster")
+	}
+	dir := t.TempDir()
+	d := startDev(t, dir, "--nodes", "1")
+	socket := filepath.Join(dir, "n1", server.AdminSocketName)
+	if _, errs, status := runParley(t, "", "admin", "policy", "auth", "required", "--admin-socket", socket); status != 0 {
+		t.Fatal(errs)
+	}
+	d.stop()
+	startDev(t, dir, "--nodes", "1").stop()
 }
 
 // TestDevShare checks that --share serves the web client on the machine's network address.
