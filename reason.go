@@ -365,7 +365,7 @@ const (
 	ReasonCompanyLoginOff Reason = "COMPANY_LOGIN_OFF"
 	// The company's provider is down, or has not answered in time.
 	ReasonProviderUnavailable Reason = "PROVIDER_UNAVAILABLE"
-	// The provider's answer is not valid for this login, or its code was used.
+	// The provider's answer is not valid for this login, its code was used, or the provider refuses Parley's client ID or secret.
 	ReasonCompanyLoginRefused Reason = "COMPANY_LOGIN_REFUSED"
 	// The provider does not list the person in the required group.
 	ReasonNotInGroup Reason = "NOT_IN_GROUP"

@@ -3,7 +3,6 @@ package fsm
 import (
 	"bytes"
 	"reflect"
-	"slices"
 	"testing"
 	"time"
 
@@ -77,7 +76,7 @@ func TestRevokeSinceEndsWhatItLists(t *testing.T) {
 			since = l.now
 			l.must(root, parley.StoreUser{Name: id, Verifier: "v"})
 			l.must(ann, parley.AddToken{User: "ann", Token: parley.Token{Hash: parley.Hash{1, id[0]}}})
-			l.must(ann, parley.AddToken{User: "ann", Token: parley.Token{Hash: parley.Hash{2, id[0]}, Scope: parley.ScopeSend, Room: "#ops"}})
+			l.must(ann, parley.AddToken{User: "ann", Token: parley.Token{Hash: parley.Hash{2, id[0]}, Scope: parley.ScopeSend, Room: "#ops", Label: "cron"}})
 			l.must(ann, parley.SetProfile{User: "ann", Item: parley.ItemDevice + id, Value: `{"endpoint":"https://ntfy.example.org/` + id + `"}`})
 			if round == checkpointAt {
 				l.checkpoint()
@@ -85,13 +84,13 @@ func TestRevokeSinceEndsWhatItLists(t *testing.T) {
 				l.checkpoint() // the first one's changes stay in memory until the next
 			}
 		}
-		want := []NewCredentials{{Name: "#ops", Tokens: 1}, {Name: "Ann", Tokens: 1, Devices: 1}, {Name: "new", Password: true}}
-		if got, err := l.f.CredentialsSince(since); err != nil || !slices.Equal(got, want) {
+		want := []NewCredentials{{Name: "#ops", Tokens: 1, Labels: []string{"cron"}}, {Name: "Ann", Tokens: 1, Devices: 1}, {Name: "new", Password: true}}
+		if got, err := l.f.CredentialsSince(since); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("checkpoint %d: %+v, %v; want %+v", checkpointAt, got, err, want)
 		}
 		l.must(root, parley.RevokeSince{Since: since})
 		want[2].Name = "old"
-		if got, err := l.f.CredentialsSince(epoch); err != nil || !slices.Equal(got, want) {
+		if got, err := l.f.CredentialsSince(epoch); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("checkpoint %d: there remain %+v, %v; want %+v", checkpointAt, got, err, want)
 		}
 		if got, _ := l.f.CredentialsSince(since); len(got) != 0 {

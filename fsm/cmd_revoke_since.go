@@ -57,6 +57,8 @@ type NewCredentials struct {
 	Password bool   `json:"password"`
 	Tokens   int    `json:"tokens"` // of a room: its webhooks, which do not count for their creators
 	Devices  int    `json:"devices"`
+
+	Labels []string `json:"labels,omitempty"` // of a room's webhooks
 }
 
 // CredentialsSince returns what a [parley.RevokeSince] would end now, with display names, sorted without
@@ -147,6 +149,9 @@ func (s *credentialSearch) addLogin(key, payload string) error {
 	for _, t := range l.tokens {
 		if s.hasToken(t) && t.isWebhook() == isRoom(name) {
 			found.Tokens++
+			if t.isWebhook() {
+				found.Labels = append(found.Labels, t.label)
+			}
 		}
 	}
 	if found.Password || found.Tokens > 0 {

@@ -178,6 +178,10 @@ func (c *CompanyLogins) refuse(address string, p parley.CompanyProvider, err err
 	case errors.Is(err, openid.ErrUnavailable):
 		return parley.Errorf(parley.CodePermissionDenied, "%s is not available: log in with your name and your Parley password. "+
 			"If you have none, ask an administrator for a reset link", p.Name).WithReason(parley.ReasonProviderUnavailable)
+	case errors.Is(err, openid.ErrBadClient):
+		return parley.Errorf(parley.CodePermissionDenied, "company login is set up wrongly: %s refuses this chat's client ID or secret. "+
+			"Root must correct them with 'parley admin company-login set'. Until then, log in with your Parley password",
+			p.Name).WithReason(parley.ReasonCompanyLoginRefused)
 	case errors.Is(err, openid.ErrNotInGroup):
 		return parley.Errorf(parley.CodePermissionDenied, "%s does not list you in the group %q, which this chat requires: ask an administrator",
 			p.Name, p.Group).WithReason(parley.ReasonNotInGroup)

@@ -116,6 +116,13 @@ func (c *claims) addUserInfo(ctx context.Context, provider *oidc.Provider, token
 	return nil
 }
 
+// clientError is the token endpoint's refusal of Parley itself.
+type clientError struct{ code string }
+
+func (e clientError) Error() string {
+	return "the provider says " + e.code + ": check the client's ID and secret"
+}
+
 // describeTokenError returns an error without the free text of the token endpoint's answer, which may
 // quote the request and so the client's secret. The codes are those of RFC 6749, section 5.2.
 func describeTokenError(err error) error {
@@ -127,7 +134,7 @@ func describeTokenError(err error) error {
 	case "invalid_grant":
 		return errors.New("the provider says invalid_grant: the code is wrong, used or expired")
 	case "invalid_client", "unauthorized_client":
-		return fmt.Errorf("the provider says %s: check the client's ID and secret", refusal.ErrorCode)
+		return clientError{refusal.ErrorCode}
 	case "invalid_request", "invalid_scope", "unsupported_grant_type":
 		return fmt.Errorf("the provider says %s", refusal.ErrorCode)
 	}

@@ -31,6 +31,8 @@ var (
 	ErrUnavailable = errors.New("the provider is not available")
 	// ErrRefused means that the provider has answered, and has not vouched for anybody in this attempt.
 	ErrRefused = errors.New("the login is not valid")
+	// ErrBadClient means that the provider does not accept Parley's ID or secret, so nobody can log in.
+	ErrBadClient = errors.New("the settings are wrong")
 	// ErrNotInGroup means that the provider has vouched for somebody who lacks the required group.
 	ErrNotInGroup = errors.New("the person is not in the group")
 )

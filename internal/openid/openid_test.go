@@ -142,7 +142,7 @@ func TestWrongSecretIsExplainedAndNotQuoted(t *testing.T) {
 	r := newRig(t)
 	r.settings.ClientSecret = "an-outdated-one"
 	_, err := r.finish(r.authorize(ann()))
-	r.wantError("a wrong secret", err, ErrRefused, "check the client's ID and secret")
+	r.wantError("a wrong secret", err, ErrBadClient, "check the client's ID and secret")
 }
 
 func TestGroupLimitsWhoGetsIn(t *testing.T) {

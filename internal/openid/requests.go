@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -73,12 +74,14 @@ func fetch(request *http.Request) (*http.Response, error) {
 }
 
 // explain returns the error of a step that has failed with err. It wraps [ErrUnavailable] after an outage,
-// and else kind. Its text is short, and lacks secret.
+// [ErrBadClient] for a [clientError], and else kind. Its text is short, and lacks secret.
 func (r *requests) explain(err, kind error, secret parley.Secret) error {
 	if outage := r.outage.Load(); outage != nil {
 		kind, err = ErrUnavailable, *outage
 	} else if r.ctx.Err() != nil {
 		kind, err = ErrUnavailable, context.Cause(r.ctx)
+	} else if errors.As(err, new(clientError)) {
+		kind = ErrBadClient
 	}
 	text := err.Error()
 	if secret != "" {

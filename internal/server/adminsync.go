@@ -20,6 +20,11 @@ type AdminSync struct {
 	Disabled []AdminLeaver `json:"disabled"` // by this action
 	// Shared are the addresses in the list that several enabled users have. One of them may have left.
 	Shared []string `json:"shared_addresses,omitempty"`
+	// StillDisabled are the users in the list who were disabled before. A list enables nobody.
+	StillDisabled []string `json:"still_disabled,omitempty"`
+	// Unknown are the entries that are neither an address nor the sub of a linked user, if somebody was disabled.
+	// Each is the sub of a person who has never logged in, or a word from a script that has failed.
+	Unknown []string `json:"unknown_subs,omitempty"`
 }
 
 // AdminLeaver is a user whom the action "company-sync" has disabled.
@@ -70,7 +75,7 @@ func (v *server) disableLeavers(ctx context.Context, leavers []AdminLeaver) erro
 const fewLeavers = 3
 
 // planSync decides whom a list of addresses and subjects disables. It refuses a list that looks like the
-// output of a failed script. yes confirms one that disables many.
+// output of a failed script. yes confirms one that disables many, or all.
 func planSync(links []fsm.CompanyLink, staff []string, yes bool) (AdminSync, error) {
 	plan := AdminSync{Disabled: []AdminLeaver{}}
 	addresses, subjects, err := parseStaff(staff)
@@ -84,6 +89,9 @@ func planSync(links []fsm.CompanyLink, staff []string, yes bool) (AdminSync, err
 	for _, l := range links {
 		switch {
 		case l.Disabled:
+			if subjects[l.Subject] || addresses[l.Address] {
+				plan.StillDisabled = append(plan.StillDisabled, l.User)
+			}
 		case subjects[l.Subject]:
 			plan.Staying++
 		case addresses[l.Address]:
@@ -97,12 +105,32 @@ func planSync(links []fsm.CompanyLink, staff []string, yes bool) (AdminSync, err
 		}
 	}
 	leaving := len(plan.Disabled)
+	if leaving == 0 {
+		return plan, nil
+	}
+	if plan.Staying == 0 && !yes {
+		return plan, parley.Errorf(parley.CodeBadRequest,
+			"the list has none of the enabled linked users: %s. Nobody was disabled; if the list is right, add --yes", nameSome(plan.Disabled))
+	}
 	if all := leaving + plan.Staying; leaving > fewLeavers && 10*leaving > all && !yes {
 		return plan, parley.Errorf(parley.CodeBadRequest,
 			"the list lacks %d of %d linked users, which is more than %d and over a tenth: %s. Nobody was disabled; if the list is right, add --yes",
 			leaving, all, fewLeavers, nameSome(plan.Disabled))
 	}
+	plan.Unknown = unknownSubjects(links, staff)
 	return plan, nil
+}
+
+// unknownSubjects returns the entries of a list that are neither an address nor the subject of a link.
+func unknownSubjects(links []fsm.CompanyLink, staff []string) []string {
+	known := make(map[string]bool)
+	for _, l := range links {
+		known[l.Subject] = true
+	}
+	return slices.DeleteFunc(slices.Clone(staff), func(entry string) bool {
+		_, isAddress := parley.FoldAddress(entry)
+		return isAddress || known[entry]
+	})
 }
 
 // parseStaff returns the sets of folded addresses and of subjects in a list. An address can be a subject, too.

@@ -33,6 +33,15 @@ func TestSyncNeedsYesForMoreThanThreeAndATenth(t *testing.T) {
 	}
 }
 
+func TestSyncNeedsYesForAListThatMatchesNobody(t *testing.T) {
+	links, _ := staffOf(3)
+	for _, yes := range []bool{false, true} {
+		if _, err := planSync(links, []string{"u0@example.com"}, yes); (err == nil) != yes {
+			t.Errorf("yes %v: %v", yes, err)
+		}
+	}
+}
+
 func TestSyncRefusesTheOutputOfAFailedScript(t *testing.T) {
 	links, _ := staffOf(2)
 	for _, staff := range [][]string{

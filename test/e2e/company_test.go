@@ -227,6 +227,11 @@ func TestSyncEndsConnectionsAndNotifications(t *testing.T) {
 	if notified("carl", "#after") {
 		t.Error("carl was notified")
 	}
+
+	_, out, warnings := harness.RunAdmin(t, n, "admin", "sync", c.file("sub-boss\ncarl@example.org\nUnauthorized\n"))
+	c.wantText(out, "disabled ann", "but disabled until 'parley admin enable USER': carl\n")
+	c.wantText(warnings, `nor the sub of a linked user: 1, such as "Unauthorized"`)
+	c.wantText(c.admin("company-login", "revoke", "--since", "1h", "--yes"), `webhooks: 1, with the labels ["cron"]`, "Replace each webhook")
 }
 
 // logInToIRC returns a connection that the server has welcomed.
@@ -268,6 +273,8 @@ func TestClientSecretStaysInTheCluster(t *testing.T) {
 	c.call(n, token, "ListTokens", object{"user": "ann"}, parley.ReasonWrongCredentials)
 	c.call(n, "", "BeginCompanyLogin", object{"redirectUri": redirectURIOf(n)}, parley.ReasonCompanyLoginOff)
 	c.wantText(c.admin("unlink", "ann"), "unlinked ann")
+	c.admin("company-login", "set", "--issuer", c.provider.URL, "--client-id", oidcprovider.ClientID, "--client-secret-file", c.file("outdated"))
+	c.wantText(c.call(n, "", "FinishCompanyLogin", c.begin(n, "ann"), parley.ReasonCompanyLoginRefused).text("message"), "set up wrongly")
 	set := []string{"company-login", "set", "--issuer", c.provider.URL, "--client-id", "public", "--config", c.file(`name = "n1"`)}
 	c.wantText(c.admin(append(set, "--group", "ops")...), "Log in with 127.0.0.1")
 	_, _, refusal := harness.RunAdmin(t, n, append([]string{"admin"}, set...)...)

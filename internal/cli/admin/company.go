@@ -165,7 +165,8 @@ func (r *adminCmd) showRevocation(rev server.AdminRevocation) error {
 	}
 	if rev.Revoked {
 		fmt.Fprintln(w, "These credentials have ended, with the invitations and reset links of administrators. Company login is off.\n"+
-			"Who has lost a password needs 'parley admin reset USER', or 'parley admin passwd USER'.")
+			"Who has lost a password needs 'parley admin reset USER', or 'parley admin passwd USER'.\n"+
+			"Replace each webhook that has ended, or its alerts are lost: see 'parley token issue --help'.")
 	} else {
 		fmt.Fprintln(w, "Nothing has changed. --yes ends these credentials, and turns company login off.")
 	}
@@ -178,7 +179,7 @@ func describeCredentials(c fsm.NewCredentials) string {
 		has = append(has, "password")
 	}
 	if name.IsRoom(c.Name) {
-		has = append(has, fmt.Sprintf("webhooks: %d", c.Tokens))
+		has = append(has, fmt.Sprintf("webhooks: %d, with the labels %q", c.Tokens, c.Labels))
 	} else if c.Tokens > 0 {
 		has = append(has, fmt.Sprintf("tokens: %d", c.Tokens))
 	}
@@ -231,8 +232,8 @@ func (r *adminCmd) syncCmd() *cobra.Command {
 not in it. FILE has one email address, or one "sub" of the provider, on each line. Empty
 lines and those that begin with # are skipped. FILE - is the standard input.
 
-It refuses an empty list. It needs --yes to disable more than three users who are also over
-a tenth of the linked ones. It enables nobody, and leaves users without a link alone.`,
+It refuses an empty list. It needs --yes to disable all linked users, or more than three who
+are also over a tenth of them. It enables nobody, and leaves users without a link alone.`,
 		Args: cli.ExactArgs("the file with the addresses"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			staff, err := readStaff(args[0], r.Stdin)
@@ -242,7 +243,7 @@ a tenth of the linked ones. It enables nobody, and leaves users without a link a
 			return runRestriction(cmd, r, "company-sync", server.AdminArgs{Staff: staff, Yes: yes}, r.showSync)
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "also disable many users")
+	cmd.Flags().BoolVar(&yes, "yes", false, "also disable many users, or all")
 	return cmd
 }
 
@@ -280,6 +281,13 @@ func (r *adminCmd) showSync(s server.AdminSync) error {
 	}
 	for _, address := range s.Shared {
 		fmt.Fprintf(r.Stderr, "warning: several users have the address %s, and all of them stay: see 'parley admin users'\n", cli.Escape(address))
+	}
+	if len(s.Unknown) > 0 {
+		fmt.Fprintf(r.Stderr, "warning: lines that are neither an address nor the sub of a linked user: %d, such as %.80q. "+
+			"If that is an error message, the list may be incomplete: undo with 'parley admin enable USER'\n", len(s.Unknown), s.Unknown[0])
+	}
+	if len(s.StillDisabled) > 0 {
+		fmt.Fprintf(r.Stdout, "in the list, but disabled until 'parley admin enable USER': %s\n", cli.Escape(strings.Join(s.StillDisabled, ", ")))
 	}
 	_, err := fmt.Fprintf(r.Stdout, "linked users in the list: %d, newly disabled: %d\n", s.Staying, len(s.Disabled))
 	return err
