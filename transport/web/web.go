@@ -94,6 +94,7 @@ func New(cfg Config) *Gateway {
 		mux.HandleFunc(method+" /hooks/{token}/", g.serveHook) // some senders add a path
 		mux.HandleFunc(method+" /hooks/{$}", g.serveHook)      // to refuse it in a form that senders notice
 	}
+	mux.HandleFunc("GET /hooks/", g.refuseHookGet)
 	mux.HandleFunc("POST "+confirmPath+"{secret}", g.serveConfirm)
 	mux.HandleFunc("POST /api/{method}", g.serveBot)
 	mux.HandleFunc("GET /api/"+methodGetUploadURL, g.serveBot)

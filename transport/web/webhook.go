@@ -71,6 +71,13 @@ func (g *Gateway) serveHook(w http.ResponseWriter, r *http.Request) {
 	io.WriteString(w, answer) //nolint:errcheck // the client has gone
 }
 
+// refuseHookGet answers somebody who opens a webhook's URL in a browser. It does not look at the token.
+func (g *Gateway) refuseHookGet(w http.ResponseWriter, _ *http.Request) {
+	g.limitWrite(w)
+	w.Header().Set("Allow", "POST, PUT")
+	http.Error(w, `A webhook takes POST, as in: curl -d '{"text": "hello"}' URL`, http.StatusMethodNotAllowed)
+}
+
 // answer reports success as a JSON object with these fields.
 func (p *postRequest) answer(fields map[string]any) {
 	fields["ok"] = true

@@ -105,6 +105,16 @@ func TestZFSNoticesEachRefusal(t *testing.T) {
 	}
 }
 
+func TestGetOfAWebhookAsksForPostWhateverTheToken(t *testing.T) {
+	t.Parallel()
+	w, hook, _ := newRoom(t)
+	for _, token := range []string{"wrong", hook} {
+		if r, answer := w.do("GET", "/hooks/"+token, ""); r.StatusCode != 405 || !strings.Contains(answer, "takes POST") {
+			t.Errorf("token %q: %s %s", token, r.Status, answer)
+		}
+	}
+}
+
 func TestClientsOfNtfyAndGotifyGetJSON(t *testing.T) {
 	t.Parallel()
 	w, hook, _ := newRoom(t)
