@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/cli"
 	"github.com/parley-chat/parley/internal/server"
 )
@@ -54,10 +55,24 @@ func (r *adminCmd) erase(ctx context.Context, user string) error {
 		default:
 		}
 	}
+	if all.Messages == 0 {
+		if err := r.checkErasedName(ctx, user); err != nil {
+			return err
+		}
+	}
 	return r.printRestriction(ctx, all, func() error {
 		_, err := fmt.Fprintf(r.Stdout, "erased messages of %s: %d, with %d bytes; older backups still have the texts\n"+
 			"to remove them from the nodes' disks too, run 'parley admin compact'\n",
 			cli.Escape(user), all.Messages, all.Bytes)
 		return err
 	})
+}
+
+// checkErasedName returns an error if no user has a name under which nothing was erased. It is probably mistyped.
+func (r *adminCmd) checkErasedName(ctx context.Context, user string) error {
+	err := r.call(ctx, "token-list", server.AdminArgs{User: user}, new(server.AdminTokens))
+	if parley.CodeOf(err) == parley.CodeNoSuchUser {
+		return parley.Errorf(parley.CodeNoSuchUser, "nothing was erased: nobody has the name %q, and no text is left under it", user)
+	}
+	return err
 }

@@ -83,7 +83,7 @@ func addRecoverFlags(cmd *cobra.Command, cfg *node.RecoverConfig) {
 	cmd.Flags().StringVar(&cfg.Name, "name", "", "`name` of the node (default: that in the data directory, or "+firstName+")")
 	cmd.Flags().StringVar(&cfg.Files, "files", "",
 		"`directory` with the files of messages, from 'parley admin backup --files'")
-	cmd.Flags().BoolVar(&cfg.RevokeTokens, "revoke-tokens", false, "revoke the tokens of all users")
+	cmd.Flags().BoolVar(&cfg.RevokeTokens, "revoke-tokens", false, "revoke the tokens of all users, and all webhooks")
 }
 
 // recoverCluster implements 'parley recover' and 'parley restore'; command says which, for errors.
@@ -112,9 +112,10 @@ func recoverCluster(a *cli.App, command string, cfg node.RecoverConfig) error {
 		fmt.Fprintln(a.Stderr, "This begins a new cluster, which trusts no other node and no join token. Stop all nodes of the old one:\n"+
 			"they exit by themselves only if they know this node. If one was stolen, change the --join-secret, if there is one.")
 		if cfg.RevokeTokens {
-			fmt.Fprintln(a.Stderr, "Passwords and invitations will be those of that time. All tokens will be revoked.")
+			fmt.Fprintln(a.Stderr, "Passwords and invitations will be those of that time. All tokens and webhooks will be revoked:\n"+
+				"replace the webhooks, or their alerts are lost.")
 		} else {
-			fmt.Fprintln(a.Stderr, "Passwords, invitations and tokens will be those of that time. --revoke-tokens revokes all tokens.")
+			fmt.Fprintln(a.Stderr, "Passwords, invitations and tokens will be those of that time. --revoke-tokens revokes all tokens and webhooks.")
 		}
 		if cfg.Backup != nil && data.Issuer != "" {
 			fmt.Fprintln(a.Stderr, "Company login will be off, because no backup has its secret. 'parley admin company-login set' turns it on.")
@@ -133,7 +134,8 @@ func recoverCluster(a *cli.App, command string, cfg node.RecoverConfig) error {
 	if err != nil {
 		return err
 	}
-	next := "Start it, then start the others with --join and empty data directories."
+	next := "Start it with 'parley serve' and this --data, then the others with --join and empty data directories.\n" +
+		"Or, for the service, set data in " + cli.DefaultConfig + " to this directory, and run 'parley init --domain DOMAIN'."
 	if cfg.Dir == defaultData {
 		next = "Run 'parley init --domain DOMAIN', which starts it and prints the commands for the other machines."
 	}
