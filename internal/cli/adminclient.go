@@ -93,9 +93,18 @@ func (c AdminClient) explainNoAnswer(err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("only root and the node's user can use %s: run the command with sudo", c.Socket)
 	}
-	return parley.Errorf(parley.CodeNoQuorum,
+	return noNodeError(fmt.Sprintf(
 		"no node answers at %s: start the node of this machine, or name the file %s in the data directory of a "+
-			"running node with --admin-socket", c.Socket, server.AdminSocketName)
+			"running node with --admin-socket", c.Socket, server.AdminSocketName))
+}
+
+// noNodeError says that nothing listens on the admin socket. It has the code and the exit status of a
+// missing quorum, but not its words, because the cluster may be healthy.
+type noNodeError string
+
+func (e noNodeError) Error() string { return string(e) }
+func (e noNodeError) Unwrap() error {
+	return &parley.Error{Code: parley.CodeNoQuorum, Detail: string(e)}
 }
 
 // Status returns the status of the cluster, as the node sees it.
