@@ -191,7 +191,7 @@ func (r *adminCmd) roomCmd() *cobra.Command {
 	}, cli.NewGrantCmd(func(cmd *cobra.Command, room, user string, role parley.RoomRole) error {
 		request := server.AdminArgs{Room: room, User: user, Role: role.String()}
 		return runAction(cmd, r, "room-grant", request, func(map[string]string) error {
-			_, err := fmt.Fprintf(r.Stdout, "%s: granted %s\n", cli.Escape(room), cli.Escape(user))
+			_, err := fmt.Fprintf(r.Stdout, "%s: granted the role %s to %s\n", cli.Escape(room), role, cli.Escape(user))
 			return err
 		})
 	}))

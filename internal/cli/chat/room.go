@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/internal/cli"
 	"github.com/parley-chat/parley/internal/name"
+	"github.com/parley-chat/parley/internal/server"
 )
 
 func newRoomCmd(a *cli.App) *cobra.Command {
@@ -174,6 +176,9 @@ func newRoomSetCmd(a *cli.App) *cobra.Command {
 				if err == nil && s.onCall != "" {
 					warnIfUnreachable(ctx, q, c, s.onCall)
 				}
+				if err == nil && settings.Moderated && !room.Settings.Moderated {
+					warnOfSilencedWebhooks(ctx, q, c, room)
+				}
 				return q.PrintResult(err, map[string]any{"room": args[0]}, "changed %s", cli.Escape(args[0]))
 			})
 		},
@@ -181,6 +186,26 @@ func newRoomSetCmd(a *cli.App) *cobra.Command {
 	q.AddFlags(cmd)
 	s.addFlags(cmd)
 	return cmd
+}
+
+// warnOfSilencedWebhooks warns of the webhooks that cannot post into a room which has just become moderated.
+// It includes those whose creators have left, because no answer has their last role.
+func warnOfSilencedWebhooks(ctx context.Context, q *cli.ClientCmd, s parley.Service, room *parley.Room) {
+	const warning = "warning: a webhook can now post only if its creator is at least a speaker, or has left as one; see 'parley room grant'."
+	r, err := parley.Ask(ctx, s, parley.Tokens{User: q.Login.User, Room: room.Name})
+	if err != nil {
+		fmt.Fprintln(q.Stderr, warning)
+		return
+	}
+	silenced := slices.DeleteFunc(r.Tokens, func(t parley.Token) bool {
+		return slices.ContainsFunc(room.Members, func(m parley.RoomMembership) bool {
+			return name.Same(m.User, t.Creator) && m.Role >= parley.RoomSpeaker
+		})
+	})
+	if len(silenced) > 0 {
+		fmt.Fprintln(q.Stderr, warning, "Check these, or their alerts are lost:")
+		_ = cli.PrintTokens(q.Stderr, server.DescribeTokens(silenced))
+	}
 }
 
 func newRoomDeleteCmd(a *cli.App) *cobra.Command {
@@ -283,7 +308,7 @@ func newRoomGrantCmd(a *cli.App) *cobra.Command {
 	q := &cli.ClientCmd{App: a}
 	cmd := cli.NewGrantCmd(func(cmd *cobra.Command, room, user string, role parley.RoomRole) error {
 		return q.RunAsUser(cmd, func(ctx context.Context, _ *client.Client, s cli.Session) error {
-			return setRole(ctx, q, s, room, user, "granted", role)
+			return setRole(ctx, q, s, room, user, "granted the role "+role.String()+" to", role)
 		})
 	})
 	q.AddFlags(cmd)

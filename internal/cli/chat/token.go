@@ -140,6 +140,9 @@ func newTokenRevokeCmd(a *cli.App) *cobra.Command {
 			return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, s cli.Session) error {
 				unreachable := unreachableNodes(ctx, c) // first, because the revocation may end this login
 				_, err := s.Do(ctx, parley.RevokeToken{User: user, ID: id, Room: room})
+				if parley.CodeOf(err) == parley.CodeNoSuchToken && room == "" {
+					err = fmt.Errorf("%w; for a webhook that somebody else has created, add --room '#ROOM'", err)
+				}
 				if err == nil && len(unreachable) > 0 {
 					fmt.Fprintf(q.Stderr, "warning: probably not applied on %s. Until it is back with a majority, such a node "+
 						"lets people read with the revoked tokens. If one was stolen, tell an administrator.\n",
