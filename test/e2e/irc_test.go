@@ -99,7 +99,16 @@ func TestIRCWhileNodesDie(t *testing.T) {
 			write()
 		}, nil, "PRIVMSG", "#chaos", text)
 	}
-	writer.AddCallback("366", func(ircmsg.Message) { write() })
+	// After a reconnection, the node puts the writer back into the room, and also answers its JOIN.
+	// Only the first of these may start a chain, or two would each send "end".
+	writing := false
+	writer.AddConnectCallback(func(ircmsg.Message) { writing = false })
+	writer.AddCallback("366", func(ircmsg.Message) {
+		if !writing {
+			writing = true
+			write()
+		}
+	})
 
 	start := func(b *ircevent.Connection) {
 		harness.Eventually(t, b.Connect)
