@@ -209,7 +209,8 @@ func (d *disk) lose() {
 		return
 	}
 	for name, was := range d.names {
-		if is, ok := now.names[name]; ok && is == was || d.rng.IntN(2) == 0 {
+		// A rename is atomic: a name that it has replaced has its old file or the new one, and never none.
+		if _, ok := now.names[name]; ok || d.rng.IntN(2) == 0 {
 			d.after[name] = d.torn(was, now)
 		}
 	}

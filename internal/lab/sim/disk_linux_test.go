@@ -115,3 +115,22 @@ func text(f file) (s string) {
 	}
 	return s
 }
+
+func TestPowerLossLeavesOldOrNewFileOfARename(t *testing.T) {
+	seen := make(map[string]bool)
+	for seed := range uint64(32) {
+		dir := t.TempDir()
+		write(t, create(t, dir, "state"), 0, 'o', sector)
+		write(t, create(t, dir, "state.tmp"), 0, 'n', sector)
+		d := &disk{dir: dir + string(filepath.Separator), rng: rand.New(rand.NewPCG(seed, 0)), outage: new(outage)}
+		var tracked disks
+		if err := errors.Join(tracked.track(d), os.Rename(filepath.Join(dir, "state.tmp"), filepath.Join(dir, "state"))); err != nil {
+			t.Fatal(err)
+		}
+		tracked.finish(d)
+		seen[text(d.after["state"])] = true
+	}
+	if len(seen) != 2 || !seen["o"] || !seen["n"] {
+		t.Errorf("left: %v, want the old and the new content", seen)
+	}
+}
