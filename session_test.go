@@ -82,7 +82,7 @@ func (w *faultInjector) judge(r parley.Request) parleytest.Fault {
 	}
 	if f.Hold == nil && w.rng.IntN(3) > 0 {
 		hold := make(chan struct{})
-		time.AfterFunc(time.Duration(w.rng.IntN(20))*time.Millisecond, func() { close(hold) })
+		time.AfterFunc(time.Duration(1+w.rng.IntN(20))*time.Millisecond, func() { close(hold) })
 		f.Hold = hold
 	}
 	return f
