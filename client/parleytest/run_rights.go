@@ -10,7 +10,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// roomRights is the table in docs/accounts.md, "Rooms", with a row for each condition. A cell says
+// roomRights is the table in docs/rooms.md, "Roles", with a row for each condition. A cell says
 // what a user with that role gets: yes, no, or the answer that there is no such room. A dash marks
 // combinations that make no sense.
 const roomRights = `

@@ -6,7 +6,7 @@
     chat.py 127.0.0.1:3000,127.0.0.1:3001 watch ann [COUNT]
 
 Any node can serve any call. If a node fails, the client uses the next one in the
-list. Even then, each line is sent once and each message is shown once. docs/grpc.md
+list. Even then, each line is sent once and each message is shown once. docs/integrations.md
 says how to generate the stubs.
 """
 import sys

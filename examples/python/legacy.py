@@ -4,7 +4,7 @@
     legacy.py 127.0.0.1:3000
 
 The commands are those of the node (create, connect, list, send, delete), and "listen
-NAME", which shows the unread mail of a user. docs/grpc.md says how to generate the stubs.
+NAME", which shows the unread mail of a user. docs/integrations.md says how to generate the stubs.
 The client needs the address of one node. That node finds the leader.
 """
 import json

@@ -14,7 +14,7 @@ import (
 	"github.com/parley-chat/parley"
 )
 
-// TestDocumentedURLs runs each program with the URL that docs/api.md gives for it.
+// TestDocumentedURLs runs each program with the URL that docs/integrations.md gives for it.
 func TestDocumentedURLs(t *testing.T) {
 	r := newRoom(t)
 	dir := t.TempDir()
@@ -99,13 +99,13 @@ func TestSlackGoUploads(t *testing.T) {
 	r.wantFile(all[1], "panel.png", image)
 }
 
-// documentedURL returns the URL that docs/api.md gives for a sender, with the room's address and token.
+// documentedURL returns the URL that docs/integrations.md gives for a sender, with the room's address and token.
 func (r *room) documentedURL(sender string) string {
-	page, err := os.ReadFile("../../docs/api.md")
+	page, err := os.ReadFile("../../docs/integrations.md")
 	check(r.t, err)
 	row := regexp.MustCompile(`(?m)^\| ` + sender + "[^|]* \\| `(\\S+://\\S+)` ").FindSubmatch(page)
 	if row == nil {
-		r.t.Fatalf("docs/api.md has no URL for %s", sender)
+		r.t.Fatalf("docs/integrations.md has no URL for %s", sender)
 	}
 	return strings.NewReplacer("parley:3000", r.balance(), "TOKEN", r.token).Replace(string(row[1]))
 }

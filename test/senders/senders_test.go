@@ -147,15 +147,15 @@ func TestAnOutagePagesOnce(t *testing.T) {
 	}
 }
 
-// documentedConfig returns the configuration of Alertmanager in docs/paging.md, with the room's webhook
+// documentedConfig returns the configuration of Alertmanager in docs/integrations.md, with the room's webhook
 // and with seconds instead of minutes.
 func (r *room) documentedConfig() string {
-	page, err := os.ReadFile("../../docs/paging.md")
+	page, err := os.ReadFile("../../docs/integrations.md")
 	check(r.t, err)
 	const start = "# alertmanager.yml\n"
 	_, config, found := strings.Cut(string(page), start)
 	if !found {
-		r.t.Fatalf("docs/paging.md lacks %q", start)
+		r.t.Fatalf("docs/integrations.md lacks %q", start)
 	}
 	config, _, _ = strings.Cut(config, "```")
 	return strings.NewReplacer(

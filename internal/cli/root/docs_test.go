@@ -14,17 +14,20 @@ import (
 	"github.com/parley-chat/parley/internal/cli"
 )
 
-// TestGoBlock: the example for Go in the README compiles.
+// TestGoBlock: the example for Go in docs/integrations.md compiles.
 func TestGoBlock(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../README.md")
+	page, err := os.ReadFile("../../../docs/integrations.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, code, _ := strings.Cut(string(page), "```go\n")
+	_, code, found := strings.Cut(string(page), "```go\n")
+	if !found {
+		t.Fatal("the page has no block of Go")
+	}
 	code, _, _ = strings.Cut(code, "```")
-	file := filepath.Join(t.TempDir(), "readme.go")
-	code = `package readme
+	file := filepath.Join(t.TempDir(), "example.go")
+	code = `package example
 
 import (
 	"context"
