@@ -20,7 +20,8 @@ type docBlock struct {
 }
 
 // docBlocks reads the code blocks of a page, which may be part of a list. A comment
-// <!-- not tested: why --> marks the next block.
+// <!-- not tested: why --> marks the next block. A comment <!-- test setup: commands --> is a
+// shell block that readers do not see, for what they have already, such as a cluster.
 func docBlocks(t *testing.T, file string) (blocks []docBlock) {
 	t.Helper()
 	page, err := os.ReadFile(file)
@@ -31,7 +32,10 @@ func docBlocks(t *testing.T, file string) (blocks []docBlock) {
 	indent, skip := "", ""
 	for i, line := range strings.Split(string(page), "\n") {
 		before, lang, fence := strings.Cut(line, "```")
-		switch why, marks := strings.CutPrefix(strings.TrimSpace(line), "<!-- not tested: "); {
+		comment := strings.TrimSuffix(strings.TrimSpace(line), " -->")
+		why, marks := strings.CutPrefix(comment, "<!-- not tested: ")
+		commands, setsUp := strings.CutPrefix(comment, "<!-- test setup: ")
+		switch {
 		case fence && b == nil:
 			b, indent = &docBlock{line: i + 1, lang: lang, skip: skip}, before
 			skip = ""
@@ -41,7 +45,9 @@ func docBlocks(t *testing.T, file string) (blocks []docBlock) {
 		case b != nil:
 			b.text += strings.TrimPrefix(line, indent) + "\n"
 		case marks:
-			skip = strings.TrimSuffix(why, " -->")
+			skip = why
+		case setsUp:
+			blocks = append(blocks, docBlock{line: i + 1, lang: "sh", text: commands + "\n"})
 		}
 	}
 	return blocks
@@ -57,72 +63,100 @@ func onlyLoopback() *syscall.SysProcAttr {
 	return attr
 }
 
-// TestShellBlocks runs what the documentation tells readers to type, in the order of
-// the page and in an empty directory.
+// untestedPages are the pages whose shell blocks TestShellBlocks does not run, with the reasons.
+var untestedPages = map[string]string{
+	"performance.md": "its commands are benchmarks, which need the source and take minutes",
+	"reliability.md": "its commands run the long tests, which need the source",
+}
+
+// TestShellBlocks runs what the README and the pages in docs tell readers to type. Each page
+// runs from top to bottom, in an empty directory and a network of its own.
 func TestShellBlocks(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("starts a cluster")
 	}
 	if _, err := exec.LookPath("ip"); err != nil {
-		t.Skip(err)
+		t.Skip(err) // it brings up the loopback interface of the network
 	}
+	const root = "../../../"
+	pages, err := filepath.Glob(root + "docs/*.md")
+	if err != nil || len(pages) == 0 {
+		t.Fatal("found no pages: ", err)
+	}
+	for _, page := range append(pages, root+"README.md") {
+		script := shellScript(docBlocks(t, page))
+		if script == "" || untestedPages[filepath.Base(page)] != "" {
+			continue
+		}
+		t.Run(strings.TrimPrefix(page, root), func(t *testing.T) {
+			t.Parallel()
+			runAsReader(t, script)
+		})
+	}
+}
+
+// shellScript joins the shell blocks that can be tested. Before each, it sets $line to the
+// block's line in the page.
+func shellScript(blocks []docBlock) string {
+	var script strings.Builder
+	for _, b := range blocks {
+		if b.skip != "" {
+			continue
+		}
+		switch b.lang {
+		case "sh", "bash":
+			fmt.Fprintf(&script, "line=%d\n%s", b.line, b.text)
+		case "console": // the first line is a command, the others are its input
+			command, input, _ := strings.Cut(strings.TrimPrefix(b.text, "$ "), "\n")
+			fmt.Fprintf(&script, "line=%d\n%s <<'END'\n%sEND\n", b.line, command, input)
+		}
+	}
+	return script.String()
+}
+
+// runAsReader runs the script of a page, and fails at the first command that does.
+func runAsReader(t *testing.T, script string) {
 	program, err := exec.LookPath("parley")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, file := range []string{"README.md", "docs/api.md", "docs/operations.md"} {
-		t.Run(filepath.Base(file), func(t *testing.T) {
-			// The docs run 'parley dev' in a second terminal; the shim below runs it in the
-			// background.
-			script := `set -eE
+	const prologue = `set -eE
 ip link set lo up
-trap 'echo "FAILED in line $line"' ERR
+trap 'echo "FAILED in the block at line $line"' ERR
 trap '[ ! -f dev.pid ] || kill $(cat dev.pid) && wait' EXIT
 `
-			run, skipped := 0, 0
-			for _, b := range docBlocks(t, "../../../"+file) {
-				switch {
-				case b.skip != "":
-					skipped++
-					continue
-				case b.lang == "console": // the first line is a command, the others are its input
-					command, input, _ := strings.Cut(strings.TrimPrefix(b.text, "$ "), "\n")
-					b.text = command + " <<'END'\n" + input + "END\n"
-				case b.lang != "sh" && b.lang != "bash":
-					continue
-				}
-				run++
-				script += fmt.Sprintf("line=%d\n%s", b.line, b.text)
-			}
-			dir := t.TempDir()
-			shim := fmt.Sprintf(`#!/bin/bash
+	files := map[string]string{
+		// Readers run 'parley dev' in a second terminal; this shim runs it in the background.
+		"parley": fmt.Sprintf(`#!/bin/bash
 [ "$1" = dev ] || exec %[1]s "$@"
 %[1]s "$@" -- %[2]s > dev.log 2>&1 &
 echo $! > dev.pid
 until grep ^ready dev.log; do kill -0 $! && sleep 0.05 || exit; done
-`, program, slowMachineFlags)
-			if err := os.WriteFile(filepath.Join(dir, "parley"), []byte(shim), 0o700); err != nil {
-				t.Fatal(err)
-			}
-			// The program is built already, and there is no source here.
-			if err := os.WriteFile(filepath.Join(dir, "go"), []byte("#!/bin/bash\n[ $1 != run ] || exec parley \"${@:3}\"\n"), 0o700); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(filepath.Join(dir, ".curlrc"), []byte("fail-with-body"), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			cmd := exec.Command("bash", "-c", script)
-			cmd.Dir, cmd.SysProcAttr = dir, onlyLoopback()
-			cmd.Env = []string{longTimeoutEnv, noConfigEnv, "HOME=" + dir, "PATH=" + dir + ":" + os.Getenv("PATH")}
-			out, err := cmd.CombinedOutput()
-			if errors.Is(err, syscall.EPERM) {
-				t.Skip("this machine cannot make network namespaces")
-			}
-			if err != nil {
-				t.Errorf("%v\n%s", err, out)
-			}
-			t.Logf("%s: %d shell blocks were run, %d skipped", file, run, skipped)
-		})
+`, program, slowMachineFlags),
+		// The program is built already, and there is no source here.
+		"go":      "#!/bin/bash\n[ $1 != run ] || exec parley \"${@:3}\"\n",
+		".curlrc": "fail-with-body",
+	}
+	dir := t.TempDir()
+	// A process that another test forks while a shim is open for writing would inherit it, and
+	// running the shim would then fail with "text file busy".
+	syscall.ForkLock.RLock()
+	for name, text := range files {
+		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700))
+	}
+	syscall.ForkLock.RUnlock()
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command("bash", "-c", prologue+script)
+	cmd.Dir, cmd.SysProcAttr = dir, onlyLoopback()
+	cmd.Env = []string{longTimeoutEnv, noConfigEnv, "HOME=" + dir, "PATH=" + dir + ":" + os.Getenv("PATH")}
+	out, err := cmd.CombinedOutput()
+	if errors.Is(err, syscall.EPERM) {
+		t.Skip("this machine cannot make network namespaces")
+	}
+	if err != nil {
+		t.Errorf("%v\n%s", err, out)
 	}
 }
