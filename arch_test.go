@@ -60,6 +60,8 @@ func levels() map[string]int {
 
 		"internal/backupdir": 3, // a directory of backups
 
+		"internal/demo": 4, // the incident of 'parley dev --demo'
+
 		"transport/classic": 4, // the gateway for classic clients
 		"transport/framed":  4, // the gateway for framed clients
 		"transport/rpc":     4, // the gateway for gRPC

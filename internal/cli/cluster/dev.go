@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,6 +18,7 @@ import (
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/demo"
 	"github.com/parley-chat/parley/internal/local"
 )
 
@@ -27,9 +29,11 @@ type devCluster struct {
 	startTimeout time.Duration
 	restartAfter time.Duration
 	share        bool
+	withDemo     bool
 	ircPort      int
 
 	exits chan local.Exit
+	demo  *demo.Demo // nil without --demo
 }
 
 func newDevCmd(a *cli.App) *cobra.Command {
@@ -44,6 +48,10 @@ starts with 'ready' when the cluster can be used. It has the link to the web cli
 
 Kill a node and see what happens: dev starts it again after --restart-after. Ctrl-C
 stops all nodes. The next start with the same --dir continues with the same data.
+
+With --demo, three simulated people work on an incident in the room #incident. Whoever
+joins it sees an alert fire and resolve, and gets an urgent message. The demo needs a
+--dir that is new, or that an earlier demo has made.
 
 Every node gets --config and the flags after --, as in 'parley dev -- --max-users 10'.`,
 		Args: cobra.ArbitraryArgs,
@@ -67,6 +75,7 @@ Every node gets --config and the flags after --, as in 'parley dev -- --max-user
 	f.IntVar(&d.cfg.OpsPort, "ops-port", 8080, "ops `port` of the first node (0 = any free ports)")
 	f.IntVar(&d.ircPort, "irc-port", 6667,
 		"IRC `port` of the first node (0 = any free ports); a port in use is left out")
+	f.BoolVar(&d.withDemo, "demo", false, "start with an incident room: people, a graph, an alert and an urgent message")
 	f.BoolVar(&d.share, "share", false, "let everybody on the local network join, for example with a phone")
 	f.DurationVar(&d.startTimeout, "start-timeout", time.Minute, "maximum `time` until the cluster is ready")
 	f.DurationVar(&d.restartAfter, "restart-after", time.Second,
@@ -78,11 +87,11 @@ func (d *devCluster) run(ctx context.Context) error {
 	if d.cfg.Nodes < 1 || d.cfg.Nodes > 99 {
 		return cli.Usagef("--nodes: %d is out of range: it must be from 1 to 99", d.cfg.Nodes)
 	}
-	if err := d.checkDir(); err != nil {
+	isNew, err := d.checkDir()
+	if err != nil {
 		return err
 	}
 	if d.share {
-		var err error
 		if d.cfg.ClientHost, err = networkAddress(); err != nil {
 			return err
 		}
@@ -102,30 +111,49 @@ func (d *devCluster) run(ctx context.Context) error {
 	if err := d.findIRCPorts(c); err != nil {
 		return err
 	}
+	if d.withDemo && isNew {
+		if err := demo.Create(d.cfg.Dir); err != nil {
+			return err
+		}
+	}
 	for _, n := range c.Nodes() {
 		if err := d.start(n); err != nil {
 			return err
 		}
 	}
-	if err := d.awaitReady(ctx, c); err != nil {
+	err = d.awaitReady(ctx, c)
+	if d.demo != nil {
+		defer d.demo.Close()
+	}
+	if err != nil {
 		if ctx.Err() != nil { // Ctrl-C
 			return d.stop(c)
 		}
 		return err
 	}
+	var playing sync.WaitGroup
+	if d.demo != nil {
+		playing.Go(func() { d.demo.Run(ctx, d.reportDemoError) })
+	}
 	d.supervise(ctx, c)
+	playing.Wait()
 	return d.stop(c)
 }
 
-// checkDir returns an error if the directory has a cluster with another number of nodes.
-// More nodes would not belong to the cluster, and fewer could lack a majority.
-func (d *devCluster) checkDir() error {
+func (d *devCluster) reportDemoError(err error) {
+	fmt.Fprintf(d.Stderr, "parley: demo: %s\n", cli.Escape(err.Error()))
+}
+
+// checkDir reports whether the directory has no cluster yet. It returns an error if it has one with
+// another number of nodes: more nodes would not belong to the cluster, and fewer could lack a majority.
+// With --demo, it also refuses a cluster that is not a demo.
+func (d *devCluster) checkDir() (isNew bool, err error) {
 	entries, err := os.ReadDir(d.cfg.Dir)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil
+		return true, nil
 	}
 	if err != nil {
-		return err
+		return false, err
 	}
 	nodeDir := regexp.MustCompile(`^n[0-9]+$`)
 	found := 0
@@ -134,10 +162,18 @@ func (d *devCluster) checkDir() error {
 			found++
 		}
 	}
-	if found > 0 && found != d.cfg.Nodes {
-		return fmt.Errorf("%s has a cluster of %d nodes: use --nodes %d or another --dir", d.cfg.Dir, found, found)
+	if found == 0 {
+		return true, nil
 	}
-	return nil
+	if d.withDemo {
+		if err := demo.Check(d.cfg.Dir); err != nil {
+			return false, err
+		}
+	}
+	if found != d.cfg.Nodes {
+		return false, fmt.Errorf("%s has a cluster of %d nodes: use --nodes %d or another --dir", d.cfg.Dir, found, found)
+	}
+	return false, nil
 }
 
 // findIRCPorts chooses the addresses for IRC clients. Other IRC servers often run on the usual
@@ -183,12 +219,21 @@ func (d *devCluster) start(n *local.Node) error {
 	return err
 }
 
-// awaitReady waits until all nodes follow a leader.
+// awaitReady waits until all nodes follow a leader, starts the demo if there is one, and prints the line
+// that begins with "ready".
 func (d *devCluster) awaitReady(ctx context.Context, c *local.Cluster) error {
 	ctx, cancel := context.WithTimeout(ctx, d.startTimeout)
 	defer cancel()
 	if err := c.WaitReady(ctx); err != nil {
 		return fmt.Errorf("%w (logs are in %s)", err, filepath.Join(d.cfg.Dir, "n*.log"))
+	}
+	link := "http://" + c.Servers()[0]
+	if d.withDemo {
+		var err error
+		if d.demo, err = demo.Start(ctx, d.cfg.Dir, c.Servers()); err != nil {
+			return fmt.Errorf("the demo cannot start: %w; leave out --demo, or use another --dir", err)
+		}
+		link += "/" + demo.Room
 	}
 	s, err := client.New(client.Config{Servers: c.Servers()})
 	if err != nil {
@@ -210,8 +255,8 @@ func (d *devCluster) awaitReady(ctx context.Context, c *local.Cluster) error {
 	if err != nil {
 		return fmt.Errorf("not ready: %w", err)
 	}
-	_, err = fmt.Fprintf(d.Stdout, "ready: %s leads; open http://%s, or try: parley chat --servers %s\n",
-		cli.LeaderOf(status.Members), c.Servers()[0], strings.Join(c.Servers(), ","))
+	_, err = fmt.Fprintf(d.Stdout, "ready: %s leads; open %s, or try: parley chat --servers %s\n",
+		cli.LeaderOf(status.Members), link, strings.Join(c.Servers(), ","))
 	if d.share && err == nil {
 		_, err = fmt.Fprintln(d.Stdout, "everybody on your network can open this link, join, and read along")
 	}

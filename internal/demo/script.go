@@ -1,0 +1,70 @@
+package demo
+
+import (
+	"context"
+	_ "embed" // for the graph
+	"fmt"
+	"time"
+
+	"github.com/parley-chat/parley"
+)
+
+// Room is where the incident takes place.
+const Room = "#incident"
+
+// The people of the demo. Priya owns the room and its webhook.
+const (
+	priya  = "Priya"
+	mateo  = "Mateo"
+	ingrid = "Ingrid"
+)
+
+const topic = "Checkout is slow since v2.41"
+
+// confirmTimeout is how long the scene waits for the visitor's confirmation. The urgent message stays
+// open after that.
+const confirmTimeout = 45 * time.Second
+
+//go:embed latency.png
+var latencyGraph []byte
+
+// writeHistory writes what has happened before the first visitor arrives.
+func (s *scene) writeHistory(ctx context.Context) {
+	s.say(ctx, mateo, "Support has three tickets about a slow checkout. Is anybody else seeing this?")
+	log := s.say(ctx, ingrid, "Yes, and the log is full of these:\n"+
+		"```\n"+
+		"WARN db: pool exhausted, 20 of 20 in use\n"+
+		"WARN POST /checkout took 2.41 s\n"+
+		"```")
+	s.react(ctx, priya, log, "👀")
+	s.reply(ctx, priya, log, "@Mateo did anything go out today?")
+	graph := s.attach(ctx, mateo, "Only v2.41, and it fits:", "latency.png", latencyGraph)
+	s.react(ctx, priya, graph, "🎯")
+	s.react(ctx, ingrid, graph, "🎯")
+
+	s.send(ctx, ingrid, parley.Lobby,
+		"For the runbook: *pool exhausted* means that a release leaks database connections. Roll back first, debug later.", nil)
+	s.send(ctx, priya, parley.Lobby, "Checkout is slow, and we could use a hand. Please come to "+Room+".", nil)
+}
+
+// playIncident is what a visitor sees after joining the room.
+func (s *scene) playIncident(ctx context.Context, visitor string, alert outage) {
+	s.fire(ctx, alert)
+	s.typeFor(ctx, priya, 3*time.Second)
+	page := s.page(ctx, priya, fmt.Sprintf("@%s can you take this one? Confirm, and Mateo rolls back.", visitor))
+
+	answer := "Thanks! Rolling back to v2.40. Watch the alert above."
+	if !s.awaitConfirmation(ctx, page, confirmTimeout) {
+		answer = "No confirmation yet, so I am going ahead: rolling back to v2.40. Watch the alert above."
+	}
+	s.typeFor(ctx, mateo, time.Second)
+	s.say(ctx, mateo, answer)
+	s.typeFor(ctx, ingrid, 3*time.Second)
+	s.resolve(ctx, alert)
+
+	s.typeFor(ctx, ingrid, 2*time.Second)
+	s.say(ctx, ingrid, "Back to normal. We have had this before: search for *pool exhausted*.")
+	s.typeFor(ctx, priya, 2*time.Second)
+	s.say(ctx, priya, fmt.Sprintf("One more drill, %s: open the [status page](http://%s/status), "+
+		"press *Kill* beside the node that leads, and keep writing here.", visitor, s.demo.servers[0]))
+}
