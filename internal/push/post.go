@@ -44,8 +44,10 @@ const (
 	// recordSize is the size in bytes to which each encrypted notification is padded. The longest
 	// one fits, even if JSON escapes every character to six bytes.
 	recordSize = 2800
-	// contact identifies the sender to push services (RFC 8292). Some refuse requests without it.
-	contact = "https://github.com/parley-chat/parley"
+	// contact identifies the sender to push services (RFC 8292). Some refuse requests without it. The
+	// project has no address, and that of a cluster may be private or "localhost", which a service may refuse.
+	// So this is a domain that is reserved for examples (RFC 2606), and that nobody else can register.
+	contact = "https://example.org"
 )
 
 // newClient returns the HTTP client for push services. It follows no redirects, because they could
