@@ -198,6 +198,7 @@ func (j *job) succeeds() string {
 }
 
 // fails waits for the script, which must exit with status 1 and print each of the texts.
+// The error must not repeat a reason that the command has printed while it was waiting.
 func (j *job) fails(texts ...string) string {
 	j.t.Helper()
 	<-j.exited
@@ -208,6 +209,12 @@ func (j *job) fails(texts ...string) string {
 	for _, text := range texts {
 		if !strings.Contains(j.output(), text) {
 			j.t.Fatalf("the command above does not say %q", text)
+		}
+	}
+	_, final, _ := strings.Cut(j.output(), "\nparley: ")
+	for line := range strings.Lines(strings.TrimSuffix(j.output(), final)) {
+		if reason, ok := strings.CutPrefix(line, "    "); ok && strings.Contains(final, strings.TrimSpace(reason)) {
+			j.t.Errorf("the command above says %q twice", reason)
 		}
 	}
 	return j.output()

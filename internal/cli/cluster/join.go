@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -135,12 +136,13 @@ func (c *joinCmd) join(ctx context.Context) error {
 		return err
 	}
 	fmt.Fprintf(c.Stderr, "Joining the cluster as %s, with the address %s. --address chooses another.\n", c.token.Name, c.peerAddr())
-	joined, err := server.Join(ctx, slog.New(retryPrinter{c.App}), c.node.Settings, c.token)
+	retries := retryPrinter{&obstacles{out: c.Stderr}}
+	joined, err := server.Join(ctx, slog.New(retries), c.node.Settings, c.token)
 	if ctx.Err() != nil {
 		return interruptedError("run the same command again")
 	}
 	if err != nil {
-		return err
+		return retries.finalError(err)
 	}
 	c.node.Domain, c.node.ACME = joined.Domain, joined.ACME
 	return nil
@@ -186,7 +188,7 @@ func (c *joinCmd) finishNames(ctx context.Context, dns dnsCheck) error {
 }
 
 // retryPrinter is a log handler that shows why [server.Join] is still trying.
-type retryPrinter struct{ app *cli.App }
+type retryPrinter struct{ *obstacles }
 
 func (retryPrinter) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelInfo }
 func (p retryPrinter) WithAttrs([]slog.Attr) slog.Handler             { return p }
@@ -195,9 +197,18 @@ func (p retryPrinter) WithGroup(string) slog.Handler                  { return p
 func (p retryPrinter) Handle(_ context.Context, record slog.Record) error {
 	record.Attrs(func(attr slog.Attr) bool {
 		if attr.Key == "error" {
-			fmt.Fprintf(p.app.Stderr, "    %s\n", cli.Escape(attr.Value.String()))
+			p.show(attr.Value.String())
 		}
 		return true
 	})
 	return nil
+}
+
+// finalError returns the error to report when [server.Join] has failed with err. If Join has run out of
+// time, err is that of its last attempt, which has been printed.
+func (p retryPrinter) finalError(err error) error {
+	if p.isShown(err.Error()) {
+		return errors.New("cannot join the cluster, for the reason above")
+	}
+	return err
 }

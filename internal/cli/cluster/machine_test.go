@@ -3,9 +3,11 @@ package cluster
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"log"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
@@ -14,7 +16,10 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/parley-chat/parley/internal/cli"
 )
 
 func checkMatch(t *testing.T, what string, got any, want string) {
@@ -57,6 +62,36 @@ func TestConfigFileKeepsTheOperatorsLines(t *testing.T) {
 			t.Errorf("%q became %q with mode %v, changed %v, error %v; want %q", c.before, got, info.Mode(), changed, err, c.after)
 		}
 	}
+}
+
+func TestAwaitSaysEachReasonOnce(t *testing.T) {
+	for limit, want := range map[time.Duration]string{
+		time.Second: "not finished after 1s: no record",
+		time.Minute: "    no record\n    no leader\nnot finished after 1m0s, for the reason above",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var out strings.Builder
+			m, began := machine{App: &cli.App{Stderr: &out}}, time.Now()
+			err := m.await(t.Context(), limit, func(context.Context) []string {
+				if time.Since(began) < time.Minute {
+					return []string{"no record"}
+				}
+				return []string{"no record", "no leader"}
+			})
+			if got := fmt.Sprint(out.String(), err); got != want {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		})
+	}
+}
+
+func TestJoinSaysEachReasonOnce(t *testing.T) {
+	var out strings.Builder
+	retries := retryPrinter{&obstacles{out: &out}}
+	slog.New(retries).Info("retrying", "error", errors.New("no member answers"))
+	checkMatch(t, "the progress", out.String(), "^    no member answers\n$")
+	checkMatch(t, "the same error", retries.finalError(errors.New("no member answers")), "^cannot join the cluster, for the reason above$")
+	checkMatch(t, "another error", retries.finalError(errors.New("the clock is wrong")), "^the clock is wrong$")
 }
 
 func TestBadDomainGetsAdvice(t *testing.T) {

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/parley-chat/parley/internal/cli"
@@ -24,13 +26,40 @@ const (
 	quietWait = 2 * time.Second
 )
 
+// obstacles prints why a step is still waiting, and remembers that, so that neither the next attempt nor
+// the final error repeats it. It is safe for concurrent use.
+type obstacles struct {
+	out   io.Writer
+	mu    sync.Mutex
+	shown []string // the lines of the last call of show
+}
+
+// show prints the lines that the last call did not have.
+func (o *obstacles) show(lines ...string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, line := range lines {
+		if !slices.Contains(o.shown, line) {
+			fmt.Fprintf(o.out, "    %s\n", cli.Escape(line))
+		}
+	}
+	o.shown = lines
+}
+
+// isShown reports whether the last call of show had the line.
+func (o *obstacles) isShown(line string) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.Contains(o.shown, line)
+}
+
 // await polls missing until it returns nothing. It prints each of its lines once, when it appears. After
-// limit, the error has the lines that remain.
+// limit, the error has the remaining lines, or refers to them if any has been printed.
 func (m *machine) await(ctx context.Context, limit time.Duration, missing func(context.Context) []string) error {
 	clock := cli.NewStatusLine(m.Stderr)
 	defer clock.Clear()
 	began := time.Now()
-	var shown []string
+	waiting := &obstacles{out: m.Stderr}
 	for interval := firstPoll; ; interval = min(interval*5/4, lastPoll) {
 		lines := missing(ctx)
 		waited := time.Since(began)
@@ -39,16 +68,15 @@ func (m *machine) await(ctx context.Context, limit time.Duration, missing func(c
 			return interruptedError("the node goes on by itself; 'parley status' or this command shows what is still missing")
 		case len(lines) == 0:
 			return nil
+		case waited >= limit && slices.ContainsFunc(lines, waiting.isShown):
+			clock.Clear()
+			waiting.show(lines...)
+			return fmt.Errorf("not finished after %v, for the reason above", limit)
 		case waited >= limit:
 			return fmt.Errorf("not finished after %v: %s", limit, strings.Join(lines, "; "))
 		case waited >= quietWait:
 			clock.Clear()
-			for _, line := range lines {
-				if !slices.Contains(shown, line) {
-					fmt.Fprintf(m.Stderr, "    %s\n", cli.Escape(line))
-				}
-			}
-			shown = lines
+			waiting.show(lines...)
 			clock.Set(fmt.Sprintf("    waiting, %v of %v", waited.Truncate(time.Second), limit))
 		}
 		pause.For(ctx, min(interval, limit-waited))
