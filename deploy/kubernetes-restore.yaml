@@ -30,7 +30,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: restore
-      image: parley:latest
+      image: parley:local
       args: [restore, /dev/stdin, --data, /data/node, --name, parley-0]
       stdin: true
       stdinOnce: true

@@ -84,7 +84,7 @@ spec:
             matchLabels: {app: parley}
       containers:
         - name: parley
-          image: parley:latest
+          image: parley:local
           env:
             - name: PARLEY_NAME
               valueFrom:

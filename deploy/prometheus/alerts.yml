@@ -1,5 +1,5 @@
 # Alerting rules for a Parley cluster. They need a scrape job named "parley" with port 8080 of each node.
-# docs/operations.md has a runbook for each rule.
+# Each rule names its runbook in docs/operations.md, at the place where the Debian package installs that page.
 groups:
   - name: parley
     interval: 15s
@@ -10,28 +10,28 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Nobody can write, because no node leads.
-          runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#no-leader
+          runbook: /usr/share/doc/parley/docs/operations.md#no-leader
       - alert: ParleyNodeDown
         expr: up{job="parley"} == 0
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: The node at {{ $labels.instance }} does not answer. The cluster survives one failure less.
-          runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#node-down
+          runbook: /usr/share/doc/parley/docs/operations.md#node-down
       - alert: ParleyDiskNearlyFull
         expr: parley_node_disk_free_bytes < 2 * parley_node_disk_reserve_bytes
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: The node at {{ $labels.instance }} has only {{ $value | humanize1024 }}B of disk space left.
-          runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#disk-nearly-full
+          runbook: /usr/share/doc/parley/docs/operations.md#disk-nearly-full
       - alert: ParleyNodeLags
         expr: parley_node_lag_entries > 4096
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: The node {{ $labels.peer }} is {{ $value }} log entries behind, and does not catch up.
-          runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#node-lags
+          runbook: /usr/share/doc/parley/docs/operations.md#node-lags
       - alert: ParleyDiskSlow
         # The two-minute average rises late, because it includes many earlier fast entries. irate reacts sooner.
         # A disk that is busy for less than 2 s had one slow moment only.
@@ -42,27 +42,27 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The disk of the node at {{ $labels.instance }} needs {{ $value | humanizeDuration }} to store an entry.
-          runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#disk-slow
+          runbook: /usr/share/doc/parley/docs/operations.md#disk-slow
       - alert: ParleyManyElections
         expr: max(changes(parley_node_term[1h])) > 10
         labels: {severity: warning}
         annotations:
           summary: The cluster had {{ $value }} elections within an hour.
-          runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#many-elections
+          runbook: /usr/share/doc/parley/docs/operations.md#many-elections
       - alert: ParleyClockWrong
         expr: abs(parley_node_clock_difference_seconds) > 10
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: The clock of the node at {{ $labels.instance }} is wrong by {{ $value | humanizeDuration }}.
-          runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#clock-wrong
+          runbook: /usr/share/doc/parley/docs/operations.md#clock-wrong
       - alert: ParleyCertificateExpires
         # Renewals begin when a third of the lifetime is left.
         expr: parley_certificate_expiry_seconds - time() < parley_certificate_lifetime_seconds / 4
         labels: {severity: warning}
         annotations:
           summary: The certificate for clients at {{ $labels.instance }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}.
-          runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#certificates
+          runbook: /usr/share/doc/parley/docs/operations.md#certificates
       - alert: ParleyBackupOld
         # A node that was restored or replaced does not know of earlier backups.
         expr: time() - max(max_over_time(parley_backup_time_seconds[2d])) > 2 * 86400
@@ -70,11 +70,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The newest backup is older than two days, or there is none.
-          runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#backup
+          runbook: /usr/share/doc/parley/docs/operations.md#backup
       - alert: ParleyConnectionsRefused
         expr: rate(parley_connections_refused_total[10m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: The node at {{ $labels.instance }} refuses client connections, because a limit is reached.
-          runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#connections-refused
+          runbook: /usr/share/doc/parley/docs/operations.md#connections-refused

@@ -14,7 +14,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: The newest backup is older than two days, or there is none.
-              runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#backup
+              runbook: /usr/share/doc/parley/docs/operations.md#backup
   - name: everything is wrong
     interval: 1m
     input_series:

@@ -39,7 +39,7 @@ tests:
           - exp_labels: {severity: warning, instance: n1}
             exp_annotations:
               summary: The disk of the node at n1 needs 125ms to store an entry.
-              runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#disk-slow
+              runbook: /usr/share/doc/parley/docs/operations.md#disk-slow
   - name: certificates expire
     interval: 1m
     input_series:
@@ -54,8 +54,8 @@ tests:
           - exp_labels: {severity: warning, instance: n1}
             exp_annotations:
               summary: The certificate for clients at n1 has expired.
-              runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#certificates
+              runbook: /usr/share/doc/parley/docs/operations.md#certificates
           - exp_labels: {severity: warning, instance: n2}
             exp_annotations:
               summary: The certificate for clients at n2 expires in 1d 0h 0m 0s.
-              runbook_url: https://github.com/parley-chat/parley/blob/main/docs/operations.md#certificates
+              runbook: /usr/share/doc/parley/docs/operations.md#certificates
