@@ -3,24 +3,24 @@ name: parley
 arch: ${ARCH}
 version: ${VERSION}
 section: net
-maintainer: The Parley authors <https://github.com/parley-chat/parley>
-description: A chat cluster that keeps its messages
-homepage: https://github.com/parley-chat/parley
+maintainer: The Parley authors
+description: |
+  chat cluster that keeps its messages
+  Parley is a chat server for teams and their alerts. It runs on three or five
+  machines, and keeps every acknowledged message if a minority of them is lost.
+  It has a web client and needs no database.
 license: Apache-2.0
-depends: [adduser]
+# A node checks the certificates of the ACME authority, of push services and of the login provider.
+depends: [adduser, ca-certificates]
 contents:
   - {src: "${PROGRAM}", dst: /usr/bin/parley, expand: true, file_info: {mode: 0755}}
   - {src: deploy/debian/parley.service, dst: /lib/systemd/system/parley.service, file_info: {mode: 0644}}
   - {src: deploy/prometheus/alerts.yml, dst: /usr/share/parley/alerts.yml, file_info: {mode: 0644}}
   - {src: deploy/prometheus/dashboard.json, dst: /usr/share/parley/dashboard.json, file_info: {mode: 0644}}
-  # Warnings of the nodes name this page, and the web may be out of reach then.
-  - {src: docs/operations.md, dst: /usr/share/doc/parley/docs/operations.md, file_info: {mode: 0644}}
-  # It sends administrators to these two for invitations, passwords and devices.
-  - {src: docs/accounts.md, dst: /usr/share/doc/parley/docs/accounts.md, file_info: {mode: 0644}}
-  - {src: docs/paging.md, dst: /usr/share/doc/parley/docs/paging.md, file_info: {mode: 0644}}
-  # What to do after a break-in at the provider.
-  - {src: docs/company-login.md, dst: /usr/share/doc/parley/docs/company-login.md, file_info: {mode: 0644}}
-  - {src: LICENSE, dst: /usr/share/doc/parley/copyright, file_info: {mode: 0644}}
+  # Warnings and alerts name pages of the manual, and the web may be out of reach then.
+  - {src: "${MANUAL}", dst: /usr/share/doc/parley, type: tree, expand: true}
+  - {src: "${COPYRIGHT}", dst: /usr/share/doc/parley/copyright, expand: true, file_info: {mode: 0644}}
 scripts:
   postinstall: deploy/debian/postinst
   preremove: deploy/debian/prerm
+  postremove: deploy/debian/postrm

@@ -18,7 +18,8 @@ import (
 )
 
 // TestPackageFiles checks the file list of the Debian package: the alert rules, the dashboard and the
-// manual are included. A config file is not, because the service would start with it.
+// manual are included. A config file is not, because the service would start with it. 'make release-test'
+// installs the package.
 func TestPackageFiles(t *testing.T) {
 	list, err := os.ReadFile("../../deploy/debian/nfpm.yaml")
 	if err != nil {
@@ -27,8 +28,7 @@ func TestPackageFiles(t *testing.T) {
 	for _, want := range []string{
 		"dst: /usr/share/parley/alerts.yml, file_info: {mode: 0644}}",
 		"dst: /usr/share/parley/dashboard.json, file_info: {mode: 0644}}",
-		"dst: /usr/share/doc/parley/docs/operations.md, file_info: {mode: 0644}}",
-		"dst: /usr/share/doc/parley/docs/accounts.md, file_info: {mode: 0644}}",
+		"dst: /usr/share/doc/parley, type: tree",
 	} {
 		if !strings.Contains(string(list), want) {
 			t.Errorf("the package lacks %s", want)
