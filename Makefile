@@ -152,6 +152,10 @@ bench-smoke: ## a short form of bench-peers, in half a minute
 release: ## archives, Debian packages and checksums, in dist/
 	GO='$(GO)' deploy/release.sh
 
+.PHONY: release-test
+release-test: ## run the archives in dist/, and install the package in a container with systemd; as root on Debian, in two minutes
+	deploy/release-test.sh
+
 .PHONY: generate
 generate: ## regenerate the generated code
 	$(GO) generate ./...
