@@ -153,7 +153,7 @@ release: ## archives, Debian packages and checksums, in dist/
 	GO='$(GO)' deploy/release.sh
 
 .PHONY: release-test
-release-test: ## run the archives in dist/, and install the package in a container with systemd; as root on Debian, in two minutes
+release-test: ## run the archives in dist/, and install the package in a container with systemd; as root on Debian, in a few minutes
 	deploy/release-test.sh
 
 .PHONY: generate

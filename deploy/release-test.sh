@@ -84,7 +84,8 @@ test_archive() {
   [ -z "${3:-}" ] || start='serve --open --name n1 --members n1=127.0.0.1:7000 --data data --client-plaintext'
   check "install -d -o nobody $dir && tar -C $dir --strip-components=1 -xf /dist/$1"
   check_manual "$dir"
-  check "$parley version" "linux/$2"
+  local name=${1%-linux-*}
+  check "$parley version" "parley ${name#parley-} "
   check "systemd-run --unit archive-$2 --uid nobody --working-directory $dir $parley $start"
   await "$parley list"
   check "$parley create ann && $parley create bob && $parley send bob 'there and back' --user ann"

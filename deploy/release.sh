@@ -47,6 +47,8 @@ print_licences() {
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
 version=$(git describe --tags --match 'v*' 2>/dev/null || echo "v0.0.0-$(git log -1 --format=%cd-%h --date=format:%Y%m%d)")
 export SOURCE_DATE_EPOCH VERSION=${version#v} CGO_ENABLED=0 LC_ALL=C MANUAL=dist/manual
+# Go's own stamp differs from the version in the file names, and is missing in a linked worktree.
+ldflags="-s -w -X $($GO list -m)/internal/server.version=$version"
 
 rm -rf dist
 mkdir dist
@@ -58,7 +60,7 @@ for platform in ${PLATFORMS:-linux/amd64 linux/arm64 darwin/amd64 darwin/arm64};
   name=parley-$version-${platform%/*}-$ARCH
   export PROGRAM=dist/$name/parley COPYRIGHT=dist/$name/COPYRIGHT
   cp -R "$MANUAL" "dist/$name"
-  GOOS=${platform%/*} GOARCH=$ARCH $GO build -buildvcs=true -trimpath -ldflags='-s -w' -o "$PROGRAM" ./cmd/parley
+  GOOS=${platform%/*} GOARCH=$ARCH $GO build -buildvcs=true -trimpath -ldflags="$ldflags" -o "$PROGRAM" ./cmd/parley
   GOOS=${platform%/*} GOARCH=$ARCH print_licences > "$COPYRIGHT"
   if [[ $platform == linux/* ]]; then
     $GO run "$NFPM" package -f deploy/debian/nfpm.yaml -p deb -t "dist/parley_${VERSION}_$ARCH.deb"

@@ -9,7 +9,6 @@ description: |
   Parley is a chat server for teams and their alerts. It runs on three or five
   machines, and keeps every acknowledged message if a minority of them is lost.
   It has a web client and needs no database.
-license: Apache-2.0
 # A node checks the certificates of the ACME authority, of push services and of the login provider.
 depends: [adduser, ca-certificates]
 contents:
