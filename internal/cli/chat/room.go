@@ -242,11 +242,7 @@ func newRoleCmd(a *cli.App, use, short, done string, role parley.RoomRole, check
 			user := strings.Join(args[1:], "")
 			return q.RunAsUser(cmd, func(ctx context.Context, c *client.Client, s cli.Session) error {
 				if check != nil {
-					was, known, err := roleIn(ctx, c, args[0], user, q.Login.User)
-					if err == nil && known {
-						err = check(was)
-					}
-					if err != nil {
+					if err := checkRole(ctx, c, args[0], user, q.Login.User, check); err != nil {
 						return err
 					}
 				}
@@ -289,19 +285,22 @@ func checkUnban(was parley.RoomRole) error {
 // maxListedMembers is the length at which the cluster truncates the member list of ShowRoom.
 const maxListedMembers = 1000
 
-// roleIn returns a user's role in a room. known is false if the user is not listed but the member
-// list may be truncated.
-func roleIn(ctx context.Context, s parley.Service, room, user, by string) (role parley.RoomRole, known bool, err error) {
+// checkRole calls check with a user's role in a room. It skips the check if the user is not listed
+// but the member list may be truncated.
+func checkRole(ctx context.Context, s parley.Service, room, user, by string, check func(parley.RoomRole) error) error {
 	r, err := showRoom(ctx, s, room, by)
 	if err != nil {
-		return 0, false, err
+		return err
 	}
 	for _, m := range r.Members {
 		if name.Same(m.User, user) {
-			return m.Role, true, nil
+			return check(m.Role)
 		}
 	}
-	return parley.RoomNobody, len(r.Members) < maxListedMembers, nil
+	if len(r.Members) >= maxListedMembers {
+		return nil
+	}
+	return check(parley.RoomNobody)
 }
 
 func newRoomGrantCmd(a *cli.App) *cobra.Command {
@@ -316,17 +315,23 @@ func newRoomGrantCmd(a *cli.App) *cobra.Command {
 }
 
 func setRole(ctx context.Context, q *cli.ClientCmd, s cli.Session, room, user, done string, role parley.RoomRole) error {
-	_, err := s.Do(ctx, parley.SetRole{Room: room, By: q.Login.User, User: user, Role: role})
+	err := changeRole(ctx, s, parley.SetRole{Room: room, By: q.Login.User, User: user, Role: role})
 	user = cmp.Or(user, q.Login.User)
-	if err == nil && role == parley.RoomInvited {
+	result := map[string]any{"room": room, "user": user, "role": role.String()}
+	return q.PrintResult(err, result, "%s: %s %s", cli.Escape(room), done, cli.Escape(user))
+}
+
+// changeRole sets a user's role in a room. An invited user also gets a direct message.
+func changeRole(ctx context.Context, s cli.Session, change parley.SetRole) error {
+	_, err := s.Do(ctx, change)
+	if err == nil && change.Role == parley.RoomInvited {
 		// Tell the invited user, as the IRC gateway and the web client do. The invitation is valid
 		// even if this message fails.
 		notice := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindNotice})
-		text := "You are invited to " + room + "."
-		_, _ = s.Do(ctx, parley.Send{From: q.Login.User, To: user, Body: text, Attributes: notice})
+		text := "You are invited to " + change.Room + "."
+		_, _ = s.Do(ctx, parley.Send{From: change.By, To: change.User, Body: text, Attributes: notice})
 	}
-	result := map[string]any{"room": room, "user": user, "role": role.String()}
-	return q.PrintResult(err, result, "%s: %s %s", cli.Escape(room), done, cli.Escape(user))
+	return err
 }
 
 func newRoomListCmd(a *cli.App) *cobra.Command {

@@ -52,34 +52,55 @@ A time is ` + transcript.TimeExamples + `.`,
 	return cmd
 }
 
-// printMatches runs a search and prints the results page by page, up to query.Limit or, if that is
-// 0, all of them.
+// printMatches runs a search and prints the results.
 func printMatches(ctx context.Context, q *cli.ClientCmd, s parley.Service, query parley.Search, ids bool) error {
-	for found, limit := 0, query.Limit; ; {
+	found, more, err := searchMessages(ctx, s, query, func(m parley.Message) error {
+		if !q.JSON {
+			m = withRecipient(m)
+		}
+		return printStored(q, m, ids)
+	})
+	switch {
+	case err != nil:
+		return err
+	case more:
+		fmt.Fprintf(q.Stderr, "parley: these are the newest %d; --limit 0 prints all\n", found)
+	case found == 0:
+		fmt.Fprintln(q.Stderr, "parley: nothing found")
+	}
+	return nil
+}
+
+// searchMessages runs a search and calls show for the results page by page, up to query.Limit or, if
+// that is 0, all of them. It returns how many it has shown, and whether older ones may match.
+func searchMessages(
+	ctx context.Context, s parley.Service, query parley.Search, show func(parley.Message) error,
+) (found int, more bool, err error) {
+	for limit := query.Limit; ; {
 		r, err := parley.Ask(ctx, s, query)
 		if err != nil {
-			return err
+			return found, false, err
 		}
 		for _, m := range r.Messages {
-			if !q.JSON && !name.IsRoom(m.To) { // results mix all DM conversations, so show the recipient
-				m.From += " to " + m.To
+			if err := show(m); err != nil {
+				return found, false, err
 			}
-			if err := printStored(q, m, ids); err != nil {
-				return err
-			}
+			found++
 		}
-		found += len(r.Messages)
-		switch {
-		case r.More && (limit == 0 || found < limit):
-			query.Before, query.Limit = r.Last, max(limit-found, 0)
-			continue
-		case r.More:
-			fmt.Fprintf(q.Stderr, "parley: these are the newest %d; --limit 0 prints all\n", found)
-		case found == 0:
-			fmt.Fprintln(q.Stderr, "parley: nothing found")
+		if !r.More || limit > 0 && found >= limit {
+			return found, r.More, nil
 		}
-		return nil
+		query.Before, query.Limit = r.Last, max(limit-found, 0)
 	}
+}
+
+// withRecipient adds the recipient to the sender of a direct message, because the results of a
+// search mix all conversations.
+func withRecipient(m parley.Message) parley.Message {
+	if !name.IsRoom(m.To) {
+		m.From += " to " + m.To
+	}
+	return m
 }
 
 // printStored prints a message from a history or a search, preceded by its ID if withID is set.
