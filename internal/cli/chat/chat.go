@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/internal/name"
 	"github.com/parley-chat/parley/internal/transcript"
 )
 
@@ -23,6 +25,8 @@ type screen interface {
 	// lines yields the lines of the input. It ends with the input or with ctx. A line
 	// that cannot be read comes with an error.
 	lines(ctx context.Context) iter.Seq2[string, error]
+	// lineBegan returns when the user began to type the current line. A pipe returns the present time.
+	lineBegan() time.Time
 	// print shows one line. It is safe for concurrent use. If the output fails, the chat ends.
 	print(line string) error
 	// note shows a status line on a terminal; a pipe drops it. It is safe for concurrent use.
@@ -32,6 +36,8 @@ type screen interface {
 	// urgent shows how many urgent messages wait for the user, and an alarm for each that is new. A pipe drops
 	// both. It is safe for concurrent use.
 	urgent(waiting int, alarms []string)
+	// ring rings the bell of a terminal, unless it has just rung; a pipe has none. It is safe for concurrent use.
+	ring()
 	// setUser shows which user is logged in, or "" for none.
 	setUser(user string)
 	// open shows which conversation is open, or "" for none. It reports whether this screen
@@ -74,6 +80,8 @@ type chat struct {
 
 	lastActive time.Time // when noteActive last told the cluster
 
+	recent recentMessages // what the user can reply to
+
 	outcome struct{ misunderstood, unanswered bool } // decides the exit status
 
 	mu        sync.Mutex
@@ -96,11 +104,13 @@ func newChatCmd(a *cli.App) *cobra.Command {
 On a terminal, the prompt shows your user and the node that serves you. Chat asks for
 a password if one is needed, and marks a conversation as read when you write there or
 show its history. While an urgent message waits for you, the prompt says so.
+The bell rings for such a message, and for a new mention or direct message unless you have
+muted the conversation: for each of the two kinds, at most once in ` + bellCooldown.String() + `.
 
 In a pipe, each answer is one line, and nothing is marked as read. A password then comes
 from PARLEY_PASSWORD (for connect) or PARLEY_NEW_PASSWORD (for create). Chat shows all
 unread mail before it ends. Messages of rooms do not count as unread, and may be left for
-the next time: use history to see them.
+the next time: use history to see them, also before a reply.
 
 Exit status: 0 if every command got an answer, even a refusal; 2 if a command was not
 understood; 3 if a command got no answer.`,
@@ -159,10 +169,13 @@ func runChat(ctx context.Context, a *cli.App, r *cli.Remote) error {
 	if c, ok := scr.(*console); ok {
 		ch.interactive = true
 		c.t.AutoCompleteCallback = func(line string, pos int, key rune) (string, int, bool) {
+			c.noteKey(line)
 			if key != '\t' {
+				ch.previewReply(line[:pos] + string(key))
 				return "", 0, false
 			}
 			typed := ch.complete(chatCtx, line[:pos])
+			ch.previewReply(typed)
 			return typed + line[pos:], len(typed), true
 		}
 	}
@@ -220,17 +233,18 @@ func (c *chat) parse(line string) (chatCommand, error) {
 // isPastedLog reports whether text that begins with a slash is a multi-line paste, such as a log
 // that starts with a path, and not a command.
 func isPastedLog(text string) bool {
-	return strings.Contains(text, "\n") && !strings.HasPrefix(text, "/send ")
+	first, _, _ := strings.Cut(text, " ")
+	takesPaste := slices.Contains([]string{"/send", "/me", "/reply", "/search", "/invite"}, first)
+	return strings.Contains(text, "\n") && !takesPaste
 }
 
-// open opens a conversation, or closes the current one if conversation is "". It reports whether
-// plain lines are now sent as messages, which only happens on a terminal.
-func (c *chat) open(conversation string) bool {
+// open opens a conversation, or closes the current one if conversation is "". On a terminal, plain
+// lines are sent to the open conversation.
+func (c *chat) open(conversation string) {
 	c.mu.Lock()
 	c.conversation = conversation
 	c.mu.Unlock()
 	c.sendsPlainLines = c.screen.open(conversation) && conversation != ""
-	return c.sendsPlainLines
 }
 
 // exitError returns the error that sets the exit status, or nil if every command was answered.
@@ -254,6 +268,11 @@ func (c *chat) runCommand(ctx context.Context, cmd chatCommand) {
 		}
 		answer, err = c.execute(ctx, cmd)
 	}
+	c.printAnswer(answer, err)
+}
+
+// printAnswer prints the answer of a command, or its error if there is one.
+func (c *chat) printAnswer(answer string, err error) {
 	var pe *parley.Error
 	switch {
 	case err == nil && answer == "": // already printed
@@ -307,16 +326,34 @@ func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 		return "", parley.Errorf(parley.CodeBadRequest, "rooms need a user: connect first")
 	}
 	switch cmd.verb {
-	case "leave", "history", "members", "topic":
+	case "invite", "me", "reply", "search":
+		if c.currentUser() == "" && c.token == "" {
+			return "", parley.Errorf(parley.CodeBadRequest, "%s needs a user: connect first", cmd.verb)
+		}
+	}
+	switch cmd.verb {
+	case "leave", "history", "members", "topic", "invite", "me", "reply":
 		cmd.target = cmp.Or(cmd.target, c.conversation)
-		needsRoom := cmd.verb == "members" || cmd.verb == "topic"
+		needsRoom := cmd.verb == "members" || cmd.verb == "topic" || cmd.verb == "invite"
 		if cmd.target == "" || needsRoom && !strings.HasPrefix(cmd.target, "#") {
 			return "", parley.Errorf(parley.CodeBadRequest, "no room is open: join one first")
 		}
 	}
 	switch cmd.verb {
 	case "say": // prints no confirmation: a room echoes the message to its sender
-		return "", c.send(ctx, cmd.target, cmd.text)
+		return "", c.send(ctx, cmd.target, cmd.text, nil)
+	case "me":
+		err := c.send(ctx, cmd.target, cmd.text, map[string]string{parley.AttrKind: parley.KindAction})
+		return c.unlessEchoed(cmd.target, "ok: sent to "+cli.Escape(cmd.target)), err
+	case "reply":
+		return c.reply(ctx, cmd.author, cmd.text)
+	case "search":
+		return c.search(ctx, cmd.text)
+	case "invite":
+		for _, user := range splitNames(cmd.text) {
+			c.printAnswer(c.invite(ctx, cmd.target, user))
+		}
+		return "", nil
 	case "create":
 		_, err := c.session.Do(ctx, parley.CreateUser{Name: cmd.target, Password: cmd.password, Invite: cmd.invite})
 		return "ok: created " + cli.Escape(cmd.target), err
@@ -330,7 +367,7 @@ func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 		}
 		return "ok: " + formatUsers(names), err
 	case "send":
-		err := c.send(ctx, cmd.target, cmd.text)
+		err := c.send(ctx, cmd.target, cmd.text, nil)
 		sender := ""
 		if c.currentUser() == "" && c.token == "" {
 			sender = ", from nobody ('connect USER' first to send as USER)"
@@ -382,7 +419,7 @@ func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 		messages, err := fetchHistory(ctx, c, query, transcript.Period{})
 		var newest parley.MessageID
 		for _, m := range messages {
-			c.screen.message(m)
+			c.showMessage(m, c.currentUser())
 			edit, _ := parley.ParseMessageID(m.Attributes.Get(parley.AttrEdited))
 			newest = max(newest, m.ID, edit)
 		}
@@ -399,12 +436,57 @@ func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 }
 
 // send sends a text as the connected user. A person who writes in a conversation has read it.
-func (c *chat) send(ctx context.Context, to, text string) error {
-	sent, err := c.session.Do(ctx, parley.Send{From: c.currentUser(), To: to, Body: text})
+func (c *chat) send(ctx context.Context, to, text string, attributes map[string]string) error {
+	send := parley.Send{From: c.currentUser(), To: to, Body: text, Attributes: parley.MakeAttributes(attributes)}
+	sent, err := c.session.Do(ctx, send)
 	if err == nil {
 		c.markRead(ctx, to, sent.Message)
 	}
 	return err
+}
+
+// unlessEchoed returns the answer for a message that was sent, or "" if a person is about to see the
+// message itself: a room echoes it to its sender.
+func (c *chat) unlessEchoed(to, answer string) string {
+	if c.interactive && name.IsRoom(to) {
+		return ""
+	}
+	return answer
+}
+
+// maxChatMatches is how many messages the chat command "search" shows.
+const maxChatMatches = 20
+
+// search shows the newest messages that match a query in the language of 'parley search'.
+func (c *chat) search(ctx context.Context, text string) (answer string, err error) {
+	query, err := transcript.ParseSearch(text, time.Now())
+	if err != nil {
+		return "", parley.Errorf(parley.CodeBadRequest, "%v", err)
+	}
+	query.By, query.Limit = c.currentUser(), maxChatMatches
+	found, more, err := searchMessages(ctx, c, query, func(m parley.Message) error {
+		return c.screen.message(withRecipient(m))
+	})
+	switch {
+	case more:
+		return fmt.Sprintf("ok: these are the newest %d; add a word or until:TIME to find older ones", found), err
+	case found == 0:
+		return "ok: nothing found", err
+	}
+	return fmt.Sprintf("ok: %d found, the newest first", found), err
+}
+
+// invite invites a user to a room, as 'parley room invite' does.
+func (c *chat) invite(ctx context.Context, room, user string) (answer string, err error) {
+	by := c.currentUser()
+	err = checkRole(ctx, c, room, user, by, checkInvite)
+	if err == nil {
+		err = changeRole(ctx, c.session, parley.SetRole{Room: room, By: by, User: user, Role: parley.RoomInvited})
+	}
+	if err != nil {
+		return "", fmt.Errorf("invite %s: %w", user, err)
+	}
+	return fmt.Sprintf("ok: invited %s to %s", cli.Escape(user), cli.Escape(room)), nil
 }
 
 // markRead moves the user's read marker, unless the commands come from a script: its user has not
@@ -421,7 +503,8 @@ func (c *chat) markRead(ctx context.Context, conversation string, upTo parley.Me
 // join joins a room, creating it if necessary. On a terminal it also opens the conversation, and
 // the argument may then be a user, for direct messages.
 func (c *chat) join(ctx context.Context, room string) (answer string, err error) {
-	if !strings.HasPrefix(room, "#") && c.open(room) {
+	if !strings.HasPrefix(room, "#") && c.interactive {
+		c.open(room)
 		return "ok: each line goes to the user " + cli.Escape(room), nil
 	}
 	defer func() {
@@ -485,10 +568,12 @@ func (c *chat) connect(ctx context.Context, user string, password parley.Secret)
 		next.close()
 		return err
 	}
-	if user != c.currentUser() {
-		c.open("") // the new user may not be a member of the open room
-	}
+	isOtherUser := user != c.currentUser()
 	c.disconnect()
+	if isOtherUser { // who may not be a member of the open room, and has other direct messages
+		c.open("")
+		c.recent.clear()
+	}
 	c.close()
 	c.backend = next
 	receiving, stop := context.WithCancel(context.WithoutCancel(ctx))
@@ -512,6 +597,7 @@ func (c *chat) connect(ctx context.Context, user string, password parley.Secret)
 func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint64) {
 	inBacklog := false
 	urgent := c.showUrgent(ctx, user, nil)
+	muted := mutedConversations{service: c.Service, user: user}
 	for m, err := range c.receive(parley.WithEvents(ctx), user) {
 		if ctx.Err() != nil {
 			return
@@ -522,6 +608,7 @@ func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint6
 		}
 		if m.Event != nil {
 			c.showEvent(m.Event)
+			muted.noteEvent(m.Event)
 			if affectsUrgent(m.Event) {
 				urgent = c.showUrgent(ctx, user, urgent)
 			}
@@ -542,8 +629,12 @@ func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint6
 			c.screen.note("now:")
 		}
 		inBacklog = missed
-		if c.screen.message(m) != nil {
+		if c.showMessage(m, user) != nil {
 			return // the message stays unread
+		}
+		// The backlog is silent: whoever has just connected is looking at the terminal.
+		if c.interactive && !missed && isAddressedTo(m, user) && !muted.has(ctx, conversationOf(m, user)) {
+			c.screen.ring()
 		}
 		c.markShown(m.ID)
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 
 	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/internal/cli"
@@ -16,7 +17,8 @@ type chatCommand struct {
 	verb    string // a key of chatVerbs, "say" for a plain line, or "" for none
 	target  string // the user or room that the command acts on
 	pattern string // regular expression, for list and rooms
-	text    string // for send, say and topic
+	text    string // for send, say, me, reply and topic; the query of search; the names for invite
+	author  string // for reply: whose message is meant, or "" for anybody else's
 	limit   int    // number of messages, for history
 
 	password parley.Secret // for create and connect
@@ -34,6 +36,10 @@ leave [ROOM]       leave a room
 history [ROOM] [N] show the last N messages of a room
 members [ROOM]     show who is in a room
 topic [TEXT]       show or change what the open room is about
+invite USER...     invite users to the open room
+me TEXT            say what you do, as in "me waves"
+reply [@USER] TEXT reply to the last message of somebody else, or of USER
+search WORDS       find messages; "a phrase", from:ann, in:#ops, since:monday, until:14:00
 confirm [ROOM]     take an urgent message, so that its reminders stop
 whoami             show who you are, and which node serves you
 help               show this list
@@ -41,7 +47,10 @@ quit               leave
 
 On a terminal, 'join' also opens the room, and 'join USER' opens direct messages with a
 user. Then each line is sent there, and commands begin with a slash: /leave, /help. Tab
-completes commands and names.`
+completes commands and names.
+
+'me' and 'reply' write to the open conversation. 'reply' chooses among the messages that
+were shown when you began the line, and shows its choice while you type.`
 
 // chatVerbs maps each chat command to the syntax of its arguments. It is "" for commands that take
 // none or that parseChat treats specially.
@@ -49,6 +58,7 @@ func chatVerbs() map[string]string {
 	return map[string]string{
 		"create": "USER", "connect": "USER", "delete": "USER", "list": "", "send": "USER TEXT",
 		"rooms": "", "join": "ROOM", "leave": "[ROOM]", "history": "", "members": "[ROOM]", "topic": "[TEXT]",
+		"invite": "USER...", "me": "TEXT", "reply": "[@USER] TEXT", "search": "WORDS",
 		"confirm": "[ROOM]", "help": "", "whoami": "", "quit": "",
 	}
 }
@@ -82,6 +92,14 @@ func parseChat(line string) (chatCommand, error) {
 		c.target, c.text = rest[:end], strings.TrimLeft(rest[end+1:], " ")
 	case c.verb == "topic":
 		c.text = rest
+	case c.verb == "invite", c.verb == "me", c.verb == "reply", c.verb == "search":
+		c.text = rest
+		if c.verb == "reply" {
+			c.author, c.text = cutAuthor(rest)
+		}
+		if c.text == "" || c.verb == "invite" && len(splitNames(rest)) == 0 {
+			return c, fmt.Errorf("%s needs %s", c.verb, needs)
+		}
 	case c.verb == "history":
 		for _, word := range strings.Fields(rest) {
 			n, err := strconv.Atoi(word)
@@ -110,4 +128,23 @@ func parseChat(line string) (chatCommand, error) {
 		return c, fmt.Errorf("send needs %s", needs)
 	}
 	return c, nil
+}
+
+// cutAuthor splits the arguments of reply, such as "@ann, thanks", into the name and the text. The
+// name is "" if they do not begin with one.
+func cutAuthor(args string) (author, text string) {
+	word := args
+	if end := strings.IndexFunc(args, unicode.IsSpace); end >= 0 {
+		word = args[:end]
+	}
+	author, named := strings.CutPrefix(strings.TrimRight(word, ",:"), "@")
+	if !named || author == "" {
+		return "", args
+	}
+	return author, strings.TrimSpace(args[len(word):])
+}
+
+// splitNames returns the user names in a list such as "ann, @ben cy".
+func splitNames(list string) []string {
+	return strings.FieldsFunc(list, func(r rune) bool { return unicode.IsSpace(r) || r == ',' || r == '@' })
 }

@@ -31,6 +31,9 @@ func (c *chat) showUrgent(ctx context.Context, user string, known alarmTexts) al
 		if !raised {
 			text = describeUrgent(m)
 			alarms = append(alarms, formatTime(m.Time)+" URGENT: "+text+" -- type /confirm to take it")
+			if c.interactive { // a pipe shows no alarms
+				c.recent.add(m, report.Conversation)
+			}
 		}
 		waiting[m.ID] = text
 	}

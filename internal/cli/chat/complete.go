@@ -28,7 +28,11 @@ func (c *chat) complete(ctx context.Context, typed string) string {
 	case strings.HasPrefix(word, "@"):
 		word = word[1:]
 		choices = cli.CompleteNames(ctx, c, c.currentUser(), "USER", word)
+	case strings.HasPrefix(word, "from:"):
+		word = strings.TrimPrefix(word, "from:")
+		choices = cli.CompleteNames(ctx, c, c.currentUser(), "USER", word)
 	default:
+		word = strings.TrimPrefix(word, "in:")
 		choices = cli.CompleteNames(ctx, c, c.currentUser(), "USER|ROOM", word)
 	}
 	before := strings.TrimSuffix(typed, word)

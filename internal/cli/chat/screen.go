@@ -61,7 +61,9 @@ func (p *pipe) message(m parley.Message) error {
 	return p.print(fmt.Sprintf("message %d from %s: %s", m.Number, cli.FormatSender(m), body))
 }
 
+func (p *pipe) lineBegan() time.Time { return time.Now() }
 func (p *pipe) urgent(int, []string) {}
+func (p *pipe) ring()                {}
 func (p *pipe) setUser(string)       {}
 func (p *pipe) open(string) bool     { return false }
 func (p *pipe) event(client.Event)   {}
@@ -138,6 +140,7 @@ func readLine(br *bufio.Reader) (string, error) {
 // console is a screen on a terminal. term.Terminal does line editing and history.
 type console struct {
 	t          *term.Terminal
+	keys       *keyReader
 	pastes     *pasteFilter
 	in         int // file descriptor
 	out        io.Writer
@@ -145,6 +148,11 @@ type console struct {
 	hangUp     func()
 	stopResize func() // stops tracking the window size
 	color      bool
+
+	firstKey time.Time // when the current line got its first key, or zero; only for the goroutine that reads lines
+
+	// Urgent messages have a cooldown of their own, so that a mention cannot silence them.
+	mentionBell, urgentBell bell
 
 	mu          sync.Mutex
 	user        string
@@ -160,7 +168,8 @@ var _ screen = (*console)(nil)
 func openConsole(ctx context.Context, in, out *os.File, hangUp func()) (*console, error) {
 	color := os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"
 	c := &console{in: int(in.Fd()), out: out, hangUp: hangUp, color: color}
-	c.pastes = &pasteFilter{keys: bufio.NewReader(newKeyReader(ctx, in, hangUp))}
+	c.keys = newKeyReader(ctx, in, hangUp)
+	c.pastes = &pasteFilter{keys: bufio.NewReader(c.keys)}
 	c.t = term.NewTerminal(struct {
 		io.Reader
 		io.Writer
@@ -191,6 +200,7 @@ func (c *console) close() {
 func (c *console) lines(context.Context) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		for {
+			c.firstKey = time.Time{}
 			line, err := c.t.ReadLine()
 			if err != nil {
 				c.hangUp()
@@ -201,6 +211,20 @@ func (c *console) lines(context.Context) iter.Seq2[string, error] {
 			}
 		}
 	}
+}
+
+// noteKey must be called before a key is added to line. A line that was erased begins anew.
+func (c *console) noteKey(line string) {
+	if line == "" || c.firstKey.IsZero() {
+		c.firstKey = c.keys.current.at
+	}
+}
+
+func (c *console) lineBegan() time.Time {
+	if c.firstKey.IsZero() { // the line was recalled from the history
+		return c.keys.current.at
+	}
+	return c.firstKey
 }
 
 // readPassword prompts for a secret and reads it without echo.
@@ -214,15 +238,22 @@ const ctrlC = 0x03
 // keyReader buffers terminal input, which a goroutine reads as soon as it is typed. In raw mode
 // Ctrl-C is an ordinary byte, so without that goroutine it could not interrupt a running command.
 type keyReader struct {
-	ctx   context.Context
-	typed chan []byte
-	rest  []byte
+	ctx     context.Context
+	typed   chan keystrokes
+	current keystrokes // what Read has not yet returned of the input that it took last
+}
+
+// keystrokes is input with the time at which it was typed. The line editor gets it much later if a
+// command is still running, as during a failover.
+type keystrokes struct {
+	keys []byte
+	at   time.Time
 }
 
 // newKeyReader starts reading from in until ctx is done. It calls hangUp on Ctrl-C and when the
 // terminal closes.
 func newKeyReader(ctx context.Context, in io.Reader, hangUp func()) *keyReader {
-	k := &keyReader{ctx: ctx, typed: make(chan []byte, 1024)}
+	k := &keyReader{ctx: ctx, typed: make(chan keystrokes, 1024)}
 	go func() { // a blocked Read cannot be interrupted, so this may outlive ctx
 		defer hangUp()
 		for {
@@ -232,7 +263,7 @@ func newKeyReader(ctx context.Context, in io.Reader, hangUp func()) *keyReader {
 				return
 			}
 			select {
-			case k.typed <- buf[:n]:
+			case k.typed <- keystrokes{buf[:n], time.Now()}:
 			case <-ctx.Done():
 				return
 			}
@@ -242,15 +273,15 @@ func newKeyReader(ctx context.Context, in io.Reader, hangUp func()) *keyReader {
 }
 
 func (k *keyReader) Read(p []byte) (int, error) {
-	if len(k.rest) == 0 {
+	if len(k.current.keys) == 0 {
 		select {
-		case k.rest = <-k.typed:
+		case k.current = <-k.typed:
 		case <-k.ctx.Done():
 			return 0, io.EOF
 		}
 	}
-	n := copy(p, k.rest)
-	k.rest = k.rest[n:]
+	n := copy(p, k.current.keys)
+	k.current.keys = k.current.keys[n:]
 	return n, nil
 }
 
@@ -287,7 +318,7 @@ func (c *console) message(m parley.Message) error {
 }
 
 func (c *console) urgent(waiting int, alarms []string) {
-	const bell, reverse = "\a", "\x1b[7m"
+	const reverse = "\x1b[7m"
 	c.mu.Lock()
 	c.waiting = waiting
 	c.updatePrompt()
@@ -296,10 +327,15 @@ func (c *console) urgent(waiting int, alarms []string) {
 		if c.color {
 			text = string(c.t.Escape.Red) + reverse + text + string(c.t.Escape.Reset)
 		}
-		c.print(bell + text)
+		c.print(text)
+	}
+	if len(alarms) > 0 {
+		c.urgentBell.ring(c.t)
 	}
 	_, _ = c.t.Write(nil) // redraws the prompt
 }
+
+func (c *console) ring() { c.mentionBell.ring(c.t) }
 
 func (c *console) setUser(user string) {
 	c.mu.Lock()

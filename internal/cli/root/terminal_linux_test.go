@@ -164,6 +164,10 @@ func TestChatOnATerminal(t *testing.T) {
 	p.expect(survivor + ` #ops> `)
 	p.send("list of disks\r") // no command
 	p.expect(`#ops term: list of disks`)
+	p.send("/reply @term none\r")
+	p.expect(`-- in reply to #ops term: list of disks`)
+	p.send("/search disks\r")
+	p.expect(`ok: 1 found`)
 	p.send("/topic disks\r")
 	p.expect(`ok: disks`)
 	p.send("/members\r")
