@@ -194,8 +194,9 @@ function drawLeaders(elections, start, span) {
 function drawRate(counts) {
   const most = Math.max(0, ...counts);
   $('#rate span').textContent = `this minute ${counts.at(-1) ?? 0}, most ${most}`;
-  setPath('.rate path', counts.map((count, i) => {
-    const x = Math.round(i / (counts.length - 1 || 1) * CHART_WIDTH);
+  const points = counts.length === 1 ? [counts[0], counts[0]] : counts; // a line needs two
+  setPath('.rate path', points.map((count, i) => {
+    const x = Math.round(i / (points.length - 1) * CHART_WIDTH);
     const y = RATE_BASELINE - Math.round(RATE_HEIGHT * count / (most || 1));
     return `${i ? 'L' : 'M'}${x} ${y}`;
   }));
