@@ -51,7 +51,7 @@ func (s *scene) writeHistory(ctx context.Context) {
 func (s *scene) playIncident(ctx context.Context, visitor string, alert outage) {
 	s.fire(ctx, alert)
 	s.typeFor(ctx, priya, 3*time.Second)
-	page := s.page(ctx, priya, fmt.Sprintf("@%s can you take this one? Confirm, and Mateo rolls back.", visitor))
+	page := s.page(ctx, priya, fmt.Sprintf("@%s OK to roll back? Please confirm.", visitor))
 
 	answer := "Thanks! Rolling back to v2.40. Watch the alert above."
 	if !s.awaitConfirmation(ctx, page, confirmTimeout) {
