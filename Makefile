@@ -156,6 +156,10 @@ release: ## archives, Debian packages and checksums, in dist/
 release-test: ## run the archives in dist/, and install the package in a container with systemd; as root on Debian, in a few minutes
 	deploy/release-test.sh
 
+.PHONY: screenshots
+screenshots: ## the images in docs/images, from 'parley dev --demo'; needs Debian's chromium, fonts-inter and fonts-noto-color-emoji
+	cd test/browser && $(GO) test -run '^TestReadmeImages$$' -count=1 -v -readme-images '$(abspath docs/images)'
+
 .PHONY: generate
 generate: ## regenerate the generated code
 	$(GO) generate ./...

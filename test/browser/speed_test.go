@@ -74,8 +74,9 @@ type devCluster struct {
 	pid     int
 }
 
-func startDevCluster(t *testing.T, binary string) (c devCluster) {
+func startDevCluster(t *testing.T, binary string, flags ...string) (c devCluster) {
 	cmd := exec.Command(binary, "dev", "--dir", t.TempDir(), "--client-port=0", "--peer-port=0", "--ops-port=0", "--irc-port=0")
+	cmd.Args = append(cmd.Args, flags...)
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
