@@ -180,13 +180,13 @@ func Errorf(c Code, format string, args ...any) *Error {
 	return &Error{Code: c, Detail: fmt.Sprintf(format, args...)}
 }
 
-// Error returns the name of the code and the detail. For a quota it returns only the detail, which
-// names the quota: one code stands for many of them.
+// Error returns the name of the code and the detail. It returns only the detail where the name would
+// mislead: one code stands for many quotas, and [CodeNoSuchUser] also for rooms and reports.
 func (e *Error) Error() string {
 	switch {
 	case e.Detail == "":
 		return e.Code.String()
-	case e.Code.IsQuota():
+	case e.Code.IsQuota(), e.Reason == ReasonNoSuchRoom, e.Reason == ReasonRemovedFromRoom, e.Reason == ReasonNoSuchReport:
 		return e.Detail
 	}
 	return e.Code.String() + ": " + e.Detail

@@ -102,6 +102,10 @@ func TestCodeOf(t *testing.T) {
 	if got := (&parley.Error{Code: parley.CodeNoQuorum}).Error(); got != "no quorum" {
 		t.Errorf("Error() = %q", got)
 	}
+	noRoom := &parley.Error{Code: parley.CodeNoSuchUser, Reason: parley.ReasonNoSuchRoom, Detail: `no room is named "#ops"`}
+	if got := noRoom.Error(); got != noRoom.Detail {
+		t.Errorf("Error() = %q, although no user is missing", got)
+	}
 }
 
 func TestDoHonoursContext(t *testing.T) {
