@@ -37,6 +37,11 @@ func (c *Cluster) Token(name string) (token trust.Token, err error) {
 			return errors.New("there is no leader")
 		}
 		token, err = leader.addToken(ctx, name)
+		// Until a new cluster knows its third clock, its time is the earlier of two, which may be the
+		// wrong one (ADR 70). A token of that time expires as soon as the time is right.
+		if err == nil && token.Expires.Before(time.Now()) {
+			return fmt.Errorf("the cluster's time is behind: a new token expires at %v", token.Expires)
+		}
 		return err
 	})
 	if err != nil {
