@@ -24,12 +24,7 @@ race: ## all tests with the race detector: a quarter of an hour
 
 .PHONY: fuzz
 fuzz: ## every fuzz target for FUZZTIME (60s)
-	@set -e; $(GO) list ./... | while read -r package; do \
-	  for target in $$($(GO) test -list '^Fuzz' $$package | grep '^Fuzz' || true); do \
-	    echo "$$package $$target"; \
-	    $(GO) test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 5x $$package </dev/null; \
-	  done; \
-	done
+	@GO='$(GO)' .ci/fuzz $(FUZZTIME)
 
 .PHONY: lint
 lint: lint-web ## gofmt, vet, iflint, staticcheck, licences, known vulnerabilities, and lint-web
