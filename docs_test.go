@@ -94,7 +94,7 @@ func anchors(t *testing.T, page string) (names []string) {
 // sourceFiles returns the files of the repository that have one of the extensions. It does not ask git, so that the
 // tests also run in an unpacked archive, and leaves out what builds and 'parley dev' write.
 func sourceFiles(t *testing.T, extensions ...string) (files []string) {
-	generated := []string{".git", "dist", "node_modules", "parley-data", "vendor"}
+	generated := []string{".git", "bin", "dist", "node_modules", "parley-data", "vendor"}
 	err := filepath.WalkDir(".", func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:

@@ -76,8 +76,10 @@ func TestShellBlocks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a cluster")
 	}
-	if _, err := exec.LookPath("ip"); err != nil {
-		t.Skip(err) // it brings up the loopback interface of the network
+	for _, tool := range []string{"ip", "curl"} {
+		if _, err := exec.LookPath(tool); err != nil {
+			t.Skip(err) // ip brings up the loopback interface of the network, and the pages use curl
+		}
 	}
 	const root = "../../../"
 	pages, err := filepath.Glob(root + "docs/*.md")
