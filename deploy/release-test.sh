@@ -124,6 +124,7 @@ test_package() {
   say 'a purge leaves only the data'
   check 'apt-get purge -y parley' 'still in /var/lib/parley'
   check 'echo left: $(find /etc /usr /var/lib -name "parley*" -prune).' 'left: /var/lib/parley.'
+  check 'test -s /var/lib/parley/node.json -a -s /var/lib/parley/group-0/raft.db'
 }
 
 [ "$(id -u)" = 0 ] || die 'the container needs root: run this with sudo'
