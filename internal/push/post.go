@@ -45,9 +45,10 @@ const (
 	// one fits, even if JSON escapes every character to six bytes.
 	recordSize = 2800
 	// contact identifies the sender to push services (RFC 8292). Some refuse requests without it. The
-	// project has no address, and that of a cluster may be private or "localhost", which a service may refuse.
-	// So this is a domain that is reserved for examples (RFC 2606), and that nobody else can register.
-	contact = "https://example.org"
+	// project has no address, and that of a cluster may be under "localhost" or ".local", which Apple refuses.
+	// Nobody can register example.com (RFC 2606), and Apple is reported to accept this very address:
+	// https://github.com/jkingsman/Remote-Terminal-for-MeshCore/pull/289. The library prepends "mailto:".
+	contact = "noreply@example.com"
 )
 
 // newClient returns the HTTP client for push services. It follows no redirects, because they could
