@@ -15,7 +15,7 @@ type Version struct {
 	Platform string `json:"platform"`
 }
 
-// version is set by the Dockerfile. Other builds have their version from Git.
+// version is set by the Dockerfile and by deploy/release.sh. Other builds have their version from Git.
 var version string
 
 // BuildVersion returns the version and VCS information that is embedded in this binary.
