@@ -54,6 +54,10 @@ func isAddressedTo(m parley.Message, user string) bool {
 	})
 }
 
+// profileTimeout is how long the bell waits for the user's profile. Later messages wait with it, and
+// without a limit the client would retry for as long as the cluster has no quorum.
+const profileTimeout = 2 * time.Second
+
 // mutedConversations caches which conversations a user has muted. It is not safe for concurrent use.
 type mutedConversations struct {
 	service parley.Service
@@ -72,6 +76,8 @@ func (c *mutedConversations) noteEvent(e *parley.Event) {
 // it reports false: a needless ring does less harm than a missed one.
 func (c *mutedConversations) has(ctx context.Context, conversation string) bool {
 	if c.profile == nil {
+		ctx, cancel := context.WithTimeout(ctx, profileTimeout)
+		defer cancel()
 		r, err := parley.Ask(ctx, c.service, parley.GetProfile{User: c.user})
 		if err != nil {
 			return false

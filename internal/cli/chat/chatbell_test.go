@@ -2,6 +2,7 @@ package chat
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"strings"
 	"testing"
@@ -122,5 +123,28 @@ func TestConsoleLimitsItsBell(t *testing.T) {
 		time.Sleep(bellCooldown) // on the fake clock
 		c.ring()
 		expectRings(1, "the cooldown")
+	})
+}
+
+// withoutQuorum is a service that, like the network client, retries a query until its context is done.
+type withoutQuorum struct{ parley.Service }
+
+func (withoutQuorum) Get(ctx context.Context, _ parley.Query) (parley.Result, error) {
+	<-ctx.Done()
+	return parley.Result{}, ctx.Err()
+}
+
+// The last messages before an outage must not wait for the end of it.
+func TestBellDoesNotWaitForAQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		muted, began := mutedConversations{service: withoutQuorum{}, user: "bob"}, time.Now()
+		if muted.has(ctx, "#ops") {
+			t.Error("the room counts as muted")
+		}
+		if waited := time.Since(began); waited > 5*time.Second {
+			t.Errorf("the bell has waited for %v", waited)
+		}
 	})
 }
