@@ -608,6 +608,7 @@ func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint6
 		}
 		if m.Event != nil {
 			c.showEvent(m.Event)
+			c.recent.noteEvent(m.Event)
 			muted.noteEvent(m.Event)
 			if affectsUrgent(m.Event) {
 				urgent = c.showUrgent(ctx, user, urgent)

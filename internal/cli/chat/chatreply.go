@@ -96,6 +96,16 @@ func (r *recentMessages) last(conversation string, match func(shownMessage) bool
 	return shownMessage{}, false
 }
 
+// noteEvent forgets the messages of a room that was deleted, because a new room may take its name.
+func (r *recentMessages) noteEvent(e *parley.Event) {
+	if e.Kind != parley.EventRoomDeleted {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.messages = slices.DeleteFunc(r.messages, func(m shownMessage) bool { return name.Same(m.conversation, e.Conversation) })
+}
+
 // clear forgets all messages.
 func (r *recentMessages) clear() {
 	r.mu.Lock()

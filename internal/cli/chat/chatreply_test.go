@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/client/parleytest"
+	"github.com/parley-chat/parley/internal/lab/wait"
 )
 
 // typingScreen is a screen whose current line began at a fixed time.
@@ -88,4 +90,38 @@ func TestConsoleDatesALineThatWasTypedAhead(t *testing.T) {
 			t.Errorf("the line began at %v, want %v", got, typedAt)
 		}
 	})
+}
+
+func TestReplyNeverChoosesAMessageOfADeletedRoom(t *testing.T) {
+	f := parleytest.NewFake()
+	defer f.Close()
+	ann := logIn(t, f, "ann")
+	c := newTestChat(t, f, strings.NewReader(""), io.Discard)
+	shown := make(chan string, 100)
+	c.screen, c.progress = &bellScreen{c.screen, shown}, make(chan struct{})
+	if err := c.connect(t.Context(), "ann", ""); err != nil {
+		t.Fatal(err)
+	}
+	defer c.disconnect()
+	do := func(cmd parley.Command) {
+		t.Helper()
+		if _, err := ann.Do(t.Context(), cmd); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, room := range []string{"#ops", "#other"} {
+		do(parley.CreateRoom{Name: room, By: "ann"})
+		do(parley.Send{From: "ann", To: room, Body: "hello"})
+		wait.For(t, "the message in "+room, shown)
+	}
+	do(parley.DeleteRoom{Name: "#ops", By: "ann"})
+	do(parley.Send{From: "ann", To: "ann", Body: "the chat has seen the deletion by now"})
+	wait.For(t, "the last message", shown)
+
+	for room, want := range map[string]bool{"#ops": false, "#other": true} {
+		c.open(room)
+		if _, got := c.replyTarget("ann"); got != want {
+			t.Errorf("%s has a message to reply to: %v, want %v", room, got, want)
+		}
+	}
 }
