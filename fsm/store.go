@@ -3,6 +3,7 @@ package fsm
 import (
 	"errors"
 	"fmt"
+	"syscall"
 	"time"
 
 	"go.etcd.io/bbolt"
@@ -22,23 +23,36 @@ func damaged(format string, args ...any) error {
 // sent. That would stall checkpoints, and eventually all writes.
 const mapBytes = 128 << 30
 
+// minMapBytes is the smallest map that is tried where address space is short.
+const minMapBytes = 512 << 20
+
 // openDB opens a checkpoint file that has been verified.
-func openDB(path string) (db *bbolt.DB, err error) {
-	err = disk.CatchPanic(func() (err error) {
-		db, err = bbolt.Open(path, 0o600, &bbolt.Options{
-			Timeout:         time.Second, // how long to wait for the file lock if another process holds it
-			NoFreelistSync:  true,        // cheaper commits; bbolt rebuilds the list when it opens the file
-			FreelistType:    bbolt.FreelistMapType,
-			InitialMmapSize: mapBytes,
-			NoStatistics:    true,
-		})
-		return err
-	})
+func openDB(path string) (*bbolt.DB, error) {
+	db, err := openMapped(path, mapBytes)
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
 	disk.ReleasePages(db) // rebuilding the freelist has paged in the whole file
 	return db, nil
+}
+
+// openMapped opens a bbolt file with a map of size bytes, or a smaller one if the process lacks the
+// address space: under 'ulimit -v', in an emulator, or with the 39-bit addresses of some arm64 kernels.
+func openMapped(path string, size int) (db *bbolt.DB, err error) {
+	err = disk.CatchPanic(func() (err error) {
+		db, err = bbolt.Open(path, 0o600, &bbolt.Options{
+			Timeout:         time.Second, // how long to wait for the file lock if another process holds it
+			NoFreelistSync:  true,        // cheaper commits; bbolt rebuilds the list when it opens the file
+			FreelistType:    bbolt.FreelistMapType,
+			InitialMmapSize: size,
+			NoStatistics:    true,
+		})
+		return err
+	})
+	if errors.Is(err, syscall.ENOMEM) && size > minMapBytes {
+		return openMapped(path, size/4)
+	}
+	return db, err
 }
 
 // ReleasePages removes the checkpoint's memory-mapped pages from the process's resident memory.

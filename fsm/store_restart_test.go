@@ -188,3 +188,14 @@ func BenchmarkOpen(b *testing.B) {
 		b.StartTimer()
 	}
 }
+
+func TestCheckpointOpensWhereAddressSpaceIsShort(t *testing.T) {
+	const wholeAddressSpace = 1 << 47
+	db, err := openMapped(filepath.Join(t.TempDir(), checkpointName), wholeAddressSpace)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := db.Close(); err != nil {
+		t.Fatal(err)
+	}
+}
