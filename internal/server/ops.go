@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"regexp"
 	"sync/atomic"
 	"time"
 
@@ -32,7 +33,10 @@ func newRegistry() *prometheus.Registry {
 		ConstLabels: prometheus.Labels{"version": v.Version, "revision": v.Revision, "go": v.Go},
 	})
 	info.Set(1)
-	reg.MustRegister(info, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	// Go's default metrics of the heap include garbage, so they do not show a slow leak.
+	liveHeap := collectors.GoRuntimeMetricsRule{Matcher: regexp.MustCompile(`^/gc/heap/live:bytes$`)}
+	goRuntime := collectors.NewGoCollector(collectors.WithGoCollectorRuntimeMetrics(liveHeap))
+	reg.MustRegister(info, goRuntime, collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return reg
 }
 

@@ -35,6 +35,7 @@ func TestOps(t *testing.T) {
 	check("/healthz", 200, "ok")
 	check("/metrics", 200, "parley_build_info{")
 	check("/metrics", 200, "go_goroutines ")
+	check("/metrics", 200, "go_gc_heap_live_bytes ")
 	check("/readyz", 503, "starting")
 	check("/digest", 503, "starting")
 	check("/debug/pprof/", 404, "")
