@@ -5,6 +5,7 @@ FUZZTIME   ?= 60s
 SEEDS      ?= 1000
 SEED       ?= 0
 RUNS       ?= 1
+DURATION   ?= 1h
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 CYCLONEDX   = github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 BUF         = github.com/bufbuild/buf/cmd/buf@v1.75.0
@@ -98,6 +99,10 @@ model-urgent: ## search 2,000 random schedules for an urgent message that ends i
 .PHONY: matrix
 matrix: ## each scenario of the fault matrix once; SCENARIO=names with commas (SCENARIO=list lists them), RUNS=n, SEED=n, LONG=1, KEEP=directory, ATTACK=name
 	cd test/matrix && $(GO) test -run '^TestMatrix$$' -count=1 -timeout 0 -scenario '$(or $(SCENARIO),$(ROW),all)' -runs $(RUNS) -seed $(SEED) $(if $(LONG),-long) $(if $(ATTACK),-attack $(ATTACK)) $(if $(KEEP),-keep $(KEEP))
+
+.PHONY: soak
+soak: ## all features under random faults for DURATION (1h); memory, descriptors and disk use must level off; SEED=n, KEEP=directory
+	cd test/matrix && $(GO) test -run '^TestSoak$$' -count=1 -timeout 0 -soak $(DURATION) -seed $(SEED) $(if $(KEEP),-keep $(KEEP))
 
 .PHONY: hostile
 hostile: ## all attacks on a cluster: the scenario attackers of the matrix

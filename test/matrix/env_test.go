@@ -33,7 +33,7 @@ var (
 // A scenario calls start, announces each fault with fault, injects it, repairs it, and returns.
 // Then checkInvariants checks what must hold after any fault.
 //
-// Its methods are not safe for concurrent use.
+// Its methods are not safe for concurrent use, except note.
 type env struct {
 	*testing.T
 	outcome
@@ -422,8 +422,8 @@ func (e *env) close() {
 func (e *env) writeReport(r scenario) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	text := fmt.Sprintf("%s, seed %d: %s\nrepeat it with: make matrix SCENARIO=%s SEED=%d\n\n%s\n",
-		r.name, e.seed, r.fault, r.name, e.seed, strings.Join(e.trace, "\n"))
+	text := fmt.Sprintf("%s, seed %d: %s\nrepeat it with: %s\n\n%s\n",
+		r.name, e.seed, r.fault, r.repeatCommand(e.seed), strings.Join(e.trace, "\n"))
 	if e.load != nil {
 		text += fmt.Sprintf("\n%v\n%s\n", e.load.Log.Verdict(), strings.Join(e.load.Log.Problems(), "\n"))
 	}

@@ -35,6 +35,13 @@ type scenario struct {
 	needs  []requirement
 	sample bool // belongs to the quick sample that go test runs
 	run    func(*env)
+
+	command string // runs the scenario, if make matrix does not
+}
+
+// repeatCommand returns the command that runs the scenario again with a seed.
+func (r scenario) repeatCommand(seed uint64) string {
+	return fmt.Sprintf("%s SEED=%d", cmp.Or(r.command, "make matrix SCENARIO="+r.name), seed)
 }
 
 // allScenarios returns every scenario of the matrix.
@@ -179,7 +186,7 @@ func runScenario(t *testing.T, r scenario, seed uint64) *outcome {
 			return
 		}
 		e.writeReport(r)
-		t.Logf("everything is in %s\nrepeat it with: make matrix SCENARIO=%s SEED=%d", dir, r.name, seed)
+		t.Logf("everything is in %s\nrepeat it with: %s", dir, r.repeatCommand(seed))
 	})
 	t.Cleanup(e.close) // also after t.Fatal
 	r.run(e)

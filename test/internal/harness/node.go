@@ -52,9 +52,12 @@ func runNode(args []string) int {
 	f.DurationVar(&n.SnapshotInterval, "snapshot-interval", 0, "")
 	f.DurationVar(&n.CheckpointEvery, "checkpoint-every", 0, "")
 	f.Int64Var(&n.CheckpointBytes, "checkpoint-bytes", 0, "")
+	f.Int64Var(&n.LogStageBytes, "log-stage-bytes", 0, "")
 	f.IntVar(&n.QueueBytes, "queue-bytes", 0, "")
 	f.IntVar(&n.BatchCommands, "batch-commands", 0, "")
 	f.IntVar(&n.InFlight, "entries-in-flight", 0, "")
+	f.Uint64Var(&n.Limits.SessionBytes, "session-bytes", n.Limits.SessionBytes, "")
+	f.Uint64Var(&n.Limits.DMHistory, "dm-history", n.Limits.DMHistory, "")
 	f.Parse(args) //nolint:errcheck // it exits
 	s.ClientListen = n.ClientAddr
 
