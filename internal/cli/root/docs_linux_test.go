@@ -159,6 +159,7 @@ until grep ^ready dev.log; do kill -0 $! && sleep 0.05 || exit; done
 		t.Skip("this machine cannot make network namespaces")
 	}
 	if err != nil {
-		t.Errorf("%v\n%s", err, out)
+		devLog, _ := os.ReadFile(filepath.Join(dir, "dev.log")) // a page need not start a cluster
+		t.Errorf("%v\n%s\nparley dev has printed:\n%s", err, out, devLog)
 	}
 }
