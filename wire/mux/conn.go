@@ -61,7 +61,7 @@ type Conn struct {
 	out outbox
 
 	// Guarded by out.mu.
-	silence   time.Duration // how long the server may be silent: IdleTimeout, or more during a login
+	hashing   int // pending requests with a password; see expectHashing
 	lastID    uint64
 	pending   map[uint64]pending
 	watches   map[uint64]*clientWatch
@@ -93,7 +93,7 @@ var errClosed = errors.New("connection closed")
 func NewConn(nc net.Conn, br wire.Buffer, cfg ConnConfig) *Conn {
 	cfg.setDefaults()
 	c := &Conn{
-		cfg: cfg, nc: nc, silence: cfg.IdleTimeout,
+		cfg: cfg, nc: nc,
 		done:    make(chan struct{}),
 		pending: make(map[uint64]pending),
 		watches: make(map[uint64]*clientWatch),
@@ -113,6 +113,13 @@ func NewConn(nc net.Conn, br wire.Buffer, cfg ConnConfig) *Conn {
 // with CodeInterrupted if the connection is lost. If the command cannot be sent, done is
 // called before Do returns, with CodeOverloaded, CodeShuttingDown or CodeBadRequest.
 func (c *Conn) Do(r parley.Request, done func(parley.Result, error)) {
+	if hasPassword(r.Command) {
+		end, answered := c.expectHashing(), done
+		done = func(result parley.Result, err error) {
+			end()
+			answered(result, err)
+		}
+	}
 	c.out.mu.Lock()
 	err := c.checkSend()
 	if err == nil {
@@ -325,15 +332,11 @@ func (c *Conn) sendPing() {
 func (c *Conn) renewDeadline() error {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
-	return c.nc.SetReadDeadline(time.Now().Add(c.silence))
-}
-
-// allowSilence changes how long the server may be silent from now on.
-func (c *Conn) allowSilence(d time.Duration) {
-	c.out.mu.Lock()
-	c.silence = d
-	c.out.mu.Unlock()
-	c.renewDeadline() //nolint:errcheck // reading fails all the same
+	silence := c.cfg.IdleTimeout
+	if c.hashing > 0 {
+		silence += loginTimeout
+	}
+	return c.nc.SetReadDeadline(time.Now().Add(silence))
 }
 
 // renewingBuffer extends the read deadline on each Read. A [wire.FrameReader] calls Read only for the

@@ -336,6 +336,28 @@ func TestSlowLogin(t *testing.T) {
 	})
 }
 
+func TestConnectionOutlastsSlowHashingOfANewPassword(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slow := &fake{start: func(_ context.Context, _ parley.Request, done func(parley.Result, error)) {
+			time.Sleep(loginTimeout - time.Second) // virtual time: the server reads nothing meanwhile
+			done(parley.Result{}, nil)
+		}}
+		c := connect(t, slow, ServerConfig{}, ConnConfig{PingEvery: 2 * time.Second, IdleTimeout: 5 * time.Second})
+		for _, command := range []parley.Command{
+			parley.CreateUser{Name: "ann", Password: "correct horse"},
+			parley.SetPassword{User: "ann", New: "correct horse"},
+			parley.ResetPassword{User: "ann", New: "correct horse"},
+		} {
+			if o := <-c.do(parley.Request{Command: command}); o.err != nil {
+				t.Fatalf("%T: %v", command, o.err)
+			}
+		}
+		if o := <-c.do(send(1, "x")); parley.CodeOf(o.err) != parley.CodeInterrupted {
+			t.Errorf("a server may be silent for as long after a message: %+v", o)
+		}
+	})
+}
+
 // hole is a connection that loses all that is written to it while it is open.
 type hole struct {
 	net.Conn

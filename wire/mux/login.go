@@ -38,9 +38,34 @@ func (s *serverConn) login(ctx context.Context, id uint64, c parley.Credentials)
 }
 
 // Login logs in, so that later requests on this connection are made as the user. The Result may
-// have a Ticket for the next login. The server answers no pings while it checks the login.
+// have a Ticket for the next login.
 func (c *Conn) Login(ctx context.Context, who parley.Credentials) (parley.Result, error) {
-	c.allowSilence(c.cfg.IdleTimeout + loginTimeout)
-	defer c.allowSilence(c.cfg.IdleTimeout)
+	end := c.expectHashing()
+	defer end()
 	return c.ask(ctx, &wire.Frame{Kind: wire.KindLogin, Login: who})
+}
+
+// hasPassword reports whether the server must hash a password for a command.
+func hasPassword(command parley.Command) bool {
+	switch c := command.(type) {
+	case parley.CreateUser:
+		return c.Password != ""
+	case parley.SetPassword, parley.ResetPassword:
+		return true
+	}
+	return false
+}
+
+// expectHashing lets the server be silent for longer, until end is called. The server answers no pings while
+// it hashes a password, or waits for its turn to do so. On a busy server, a client that took this for
+// a failure would start again and again.
+func (c *Conn) expectHashing() (end func()) {
+	add := func(n int) {
+		c.out.mu.Lock()
+		c.hashing += n
+		c.out.mu.Unlock()
+		c.renewDeadline() //nolint:errcheck // reading fails all the same
+	}
+	add(1)
+	return func() { add(-1) }
 }
