@@ -47,9 +47,11 @@ func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 	ines.Do(visible("#password"), follow)
 	ines.acceptInvitation("Ines", "correct horse")
 	ines.Do(inLobby, follow, chromedp.Reload(), inLobby)
+	ines.until(`!history.state`) // a user needs no invitation
 	ines.wantNoStoredPassword("correct horse")
 	ines.Do(revokeToken, visible("#wrong:not(:empty)"))
 	ines.Do(typeInto("#password", "correct horse\r"), inLobby) // the web client remembers the name
+	ines.until(`password.value === ''`)
 
 	ines.Do(typeInto("#text", "a draft"), revokeToken, visible("#wrong:not(:empty)"))
 	second := openTab(t, ines.Ctx, n.Client)
@@ -59,6 +61,14 @@ func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 	ines.acceptInvitation("Iris", "battery staple")
 	second.wantText("#me", "Iris")
 	second.until(`text.value === ''`) // the draft was somebody else's
+
+	// The login of a former cluster at this address must not swallow an invitation.
+	inga := open(t, browser, n.Client)
+	inga.Do(visible("#password"), script(fmt.Sprintf(`
+		localStorage['parley.login'] = JSON.stringify({ user: 'Former', authorization: 'Bearer unknown', tokenId: '1' }),
+		location.href = '/?former%s'`, fragmentOf(harness.MustAdmin(t, n, "admin", "invite", "add")))))
+	inga.acceptInvitation("Inga", "battery staple")
+	inga.until(`password.value === ''`)
 
 	ivan := open(t, browser, n.Client)
 	ivan.Do(visible("#password"), follow, visible("#purpose"),

@@ -5,7 +5,7 @@
 // calls to the cluster, and lib/ what needs neither. Only ui/ and this file touch the DOM.
 
 import { renewLogin, restoreLogin, whenLoginSettled } from './api/account.js';
-import { checkCluster, cluster, login, majorityRegained, whenMajority } from './api/cluster.js';
+import { checkCluster, cluster, login, majorityRegained, tryCall, whenMajority } from './api/cluster.js';
 import { asRefusal } from './api/errors.js';
 import { noteDelivered, openOutbox, startOutbox } from './api/outbox.js';
 import { watch } from './api/watch.js';
@@ -102,7 +102,7 @@ function showAddress() {
   // Somebody who has forgotten the password may still be logged in. The reset ends that login, so no chat may run.
   const loggedIn = Boolean(login.authorization) && !followedLink().reset;
   if (loggedIn !== chatStarted) return location.reload();
-  if (loggedIn && followedLink().invite) forgetLink(); // the user has followed it before
+  if (loggedIn && followedLink().invite) forgetInvitationIfLoginWorks();
   $('#wait').hidden = true;
   $('#status').hidden = !isStatusView();
   $('#enter').hidden = isStatusView() || loggedIn;
@@ -110,6 +110,15 @@ function showAddress() {
   if (isStatusView()) checkCluster();
   else if (loggedIn) showConversation();
   else showEnter();
+}
+
+/**
+ * A user needs no invitation. But the stored login may have ended, or be of a former cluster at this address. Then
+ * the tab is about to reload, and must still have the invitation.
+ */
+async function forgetInvitationIfLoginWorks() {
+  const works = await tryCall('GetProfile', { user: login.user });
+  if (works && followedLink().invite) forgetLink();
 }
 
 function showConversation() {

@@ -27,7 +27,7 @@ let drawnFor = '';
 
 export function initAccount() {
   card.addEventListener('beforetoggle', () => {
-    if (card.matches(':popover-open')) return;
+    if (card.matches(':popover-open')) return clearPasswords();
     testResults.clear();
     draw();
   });
@@ -36,6 +36,13 @@ export function initAccount() {
   profileChanged.listen(() => {
     $('#no-password').hidden = !companyStatus().needsPassword;
   });
+}
+
+/** A password that was refused, or not submitted, must not stay in the closed card. */
+function clearPasswords() {
+  for (const input of card.querySelectorAll('input')) {
+    if (input.type === 'password') input.value = '';
+  }
 }
 
 /** @param {string} news what has just happened */

@@ -52,7 +52,10 @@ export function initEnter(onEntered) {
     const problem = await enter(toName(nameInput.value), passwordInput.value).catch(explain);
     $('#wrong').textContent = problem;
     awaitsMajority = Boolean(problem) && cluster.alone;
-    if (!problem) await (reset ? leaveLink() : onEntered());
+    if (!problem) {
+      await (reset ? leaveLink() : onEntered());
+      passwordInput.value = ''; // only now, because password managers read it until the form has gone
+    }
     submit.disabled = false;
   });
 }
