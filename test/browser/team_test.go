@@ -274,7 +274,10 @@ func (m team) askFirst() {
 
 func (m team) alerts() {
 	m.ownRoom("#alerts")
-	m.Do(click("#hooks summary"), typeInto("#hooks [name=label]", "Grafana"), click("#hooks .go"))
+	// In a low window, the form opens below the end of the panel. Unlike chromedp's click, this one does not scroll.
+	m.Do(chromedp.EmulateViewport(1440, 400), visible("#hooks summary"), script(`document.querySelector('#hooks summary').click()`))
+	m.until(`(box => box.height > 0 && box.bottom <= innerHeight + 1)(document.querySelector('#hooks .go').getBoundingClientRect())`)
+	m.Do(chromedp.EmulateViewport(1440, 940), typeInto("#hooks [name=label]", "Grafana"), click("#hooks .go"))
 	m.sees("#hooks li", "Grafanacreated by Mara")
 	m.CheckView("webhook")
 	url := m.text(`document.querySelector('.new-url input').value`)

@@ -52,6 +52,9 @@ function dateFormatter(options) {
 /** formatClock returns a text such as "09:05". */
 export const formatClock = dateFormatter({ hour: '2-digit', minute: '2-digit' });
 
+/** formatClockWithSeconds returns a text such as "09:05:30". */
+export const formatClockWithSeconds = dateFormatter({ hour: '2-digit', minute: '2-digit', second: '2-digit' });
+
 /** formatDate returns a text such as "24 December 2026". */
 export const formatDate = dateFormatter({ day: 'numeric', month: 'long', year: 'numeric' });
 

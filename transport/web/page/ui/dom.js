@@ -82,8 +82,8 @@ export const iconButton = (name, ariaLabel, onclick, properties) =>
   button(icon(name), onclick, { className: 'icon', ariaLabel, ...properties });
 
 /** @param {string | number} when */
-export const timeElement = when =>
-  make('time', { dateTime: new Date(when).toISOString(), title: formatDate(when) }, formatClock(when));
+export const timeElement = (when, format = formatClock) =>
+  make('time', { dateTime: new Date(when).toISOString(), title: formatDate(when) }, format(when));
 
 /**
  * Returns text that only screen readers get.
@@ -133,12 +133,18 @@ export const onSubmit = submit => (/** @type {Event} */ event) => {
 export const form = (submit, ...children) => make('form', { className: 'ask', onsubmit: onSubmit(submit) }, children);
 
 /**
+ * Returns a details element that scrolls into view when the user opens it.
  * @param {string} summary
- * @param {Child} content
+ * @param {Child | Child[]} content
  * @param {Record<string, unknown>} [properties]
  */
-export const disclosure = (summary, content, properties = {}) =>
-  make('details', properties, make('summary', {}, summary), content);
+export function disclosure(summary, content, properties = {}) {
+  // The event 'toggle' would also come for one that is drawn open.
+  const onclick = () => requestAnimationFrame(() => details.open && details.scrollIntoView({ block: 'nearest' }));
+  /** @type {HTMLDetailsElement} */
+  const details = make('details', properties, make('summary', { onclick }, summary), content);
+  return details;
+}
 
 /* Dialogs */
 

@@ -22,7 +22,8 @@ import { followReport, reportOf, urgentChanged, urgentForMe } from '../model/urg
 import { showAdministration } from './administration.js';
 import { editMessage, focusComposer, prefill } from './composer.js';
 import {
-  $, $all, $input, beforePaint, button, childWithKey, controlsIn, drawRows, keyOf, make, targetOf, timeElement,
+  $, $all, $input, beforePaint, button, childWithKey, controlsIn, disclosure, drawRows, keyOf, make, targetOf,
+  timeElement,
 } from './dom.js';
 import { copyAsTyped, drawMessage } from './message.js';
 import { navigated } from './router.js';
@@ -290,8 +291,7 @@ function drawContent(row) {
     case 'invite':
       return make('li', { className: 'mid' }, make('span', {}, button('Invite people', invitePeople)));
     case 'events':
-      return make('li', { className: 'mid' }, make('details', {},
-        make('summary', {}, row.summary),
+      return make('li', { className: 'mid' }, disclosure(row.summary,
         row.details.map(({ text, time }) => make('p', {}, timeElement(time), ' ', text))));
     case 'refusal':
       return drawRefusal(row);

@@ -1,7 +1,9 @@
 // The state of the nodes: in the corner, above the composer, and in the view /status.
 
 import { callEachNode, checkCluster, cluster, clusterChanged, login, originOf } from '../api/cluster.js';
-import { capitalize, formatDuration, formatMoment, numberWord, sentence } from '../lib/format.js';
+import {
+  capitalize, formatClock, formatClockWithSeconds, formatDuration, formatMoment, numberWord, sentence,
+} from '../lib/format.js';
 import { showHint } from './composer.js';
 import { $, $all, button, classes, drawRows, make, setChildren, timeElement } from './dom.js';
 
@@ -164,8 +166,18 @@ async function drawActivity() {
   $('#led span').textContent = `in the last ${formatDuration(span)}`;
   drawLeaders(elections, now - span, span);
   drawRate(longestRecord.slice(-Math.ceil(span / MINUTE)));
-  setChildren($('.axis'), [0, 1, 2, 3].map(quarter => timeElement(now - span + quarter / 4 * span)), 'now');
+  drawAxis(now - span, span);
   setChildren($('.turns'), elections.map((election, i) => drawElection(election, elections[i - 1])).reverse());
+}
+
+/**
+ * @param {number} start
+ * @param {number} span
+ */
+function drawAxis(start, span) {
+  const step = span / 4;
+  const format = step < MINUTE ? formatClockWithSeconds : formatClock;
+  setChildren($('.axis'), [0, 1, 2, 3].map(i => timeElement(start + i * step, format)), 'now');
 }
 
 /**
