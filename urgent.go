@@ -63,6 +63,9 @@ type Report struct {
 	Escalated   bool      // it was meant for some members, and now goes to all
 	EscalatesAt time.Time // when it will escalate unless it ends before; zero if it will not
 	Invited     bool      // the asker is only invited to the room, and must join it to read more
+
+	// EscalatesAfter is set only in a preview: the time from the message to EscalatesAt.
+	EscalatesAfter time.Duration `cbor:",omitzero"`
 }
 
 // MaxReportNames is how many recipients a [Report] names. It only counts the others.

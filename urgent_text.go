@@ -155,7 +155,6 @@ func describeSince(to Recipient, zone *time.Location) string {
 }
 
 func (r *Report) describeEscalation(zone *time.Location) string {
-	at := r.EscalatesAt.In(zone).Format("15:04")
 	switch {
 	case r.Escalated && r.isPreview():
 		return "It will escalate to the whole room at once"
@@ -164,9 +163,21 @@ func (r *Report) describeEscalation(zone *time.Location) string {
 	case r.EscalatesAt.IsZero():
 		return ""
 	case r.isPreview():
-		return "Everybody reachable will be notified at " + at
+		return "Without a confirmation, everybody reachable would be notified after " + describeDelay(r.EscalatesAfter)
 	}
-	return "Everybody reachable is notified at " + at
+	return "Everybody reachable is notified at " + r.EscalatesAt.In(zone).Format("15:04")
+}
+
+// describeDelay returns a text such as "5 minutes" or "90 seconds".
+func describeDelay(d time.Duration) string {
+	count, unit := int64(d/time.Second), "second"
+	if d%time.Minute == 0 {
+		count, unit = int64(d/time.Minute), "minute"
+	}
+	if count != 1 {
+		unit += "s"
+	}
+	return fmt.Sprintf("%d %s", count, unit)
 }
 
 func (r *Report) describeUnreachable() string {

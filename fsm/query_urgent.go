@@ -152,6 +152,9 @@ func (f *FSM) previewReport(q parley.PreviewReport) parley.Result {
 	u.Time = now
 	report := st.report(u, user, now)
 	report.Message = nil
+	if !report.EscalatesAt.IsZero() {
+		report.EscalatesAfter = report.EscalatesAt.Sub(now)
+	}
 	return parley.Result{Reports: []parley.Report{report}}
 }
 

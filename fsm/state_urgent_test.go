@@ -171,7 +171,8 @@ func TestActiveUserCanBeReached(t *testing.T) {
 			s := newOpsScript(t)
 			use(s)
 			s.must("time 4m59s")
-			s.want("preview ann #ops @bob", "Bob is active, but has no working device. Everybody reachable will be notified at 12:09.")
+			s.want("preview ann #ops @bob", "Bob is active, but has no working device. "+
+				"Without a confirmation, everybody reachable would be notified after 5 minutes.")
 			s.must("by ann urgent Ann #ops @bob", "lead", "time 1s")
 			s.want("preview ann #ops @bob", "Bob has no device. It will escalate to the whole room at once. Nobody can be reached.")
 			s.must("restart")
