@@ -109,7 +109,7 @@ func authorizeInRoom(st *state, as *actor, issuer string) reply {
 	case as.kind == anonymous && !st.isUnprotected(issuer):
 		return refusedLogin
 	case st.directory.get(issuer) == nil:
-		return reply{code: parley.CodeNoSuchUser, reason: reasonNoUser}
+		return reply{code: parley.CodeNoSuchUser, reason: reasonNoIssuer}
 	}
 	return reply{}
 }

@@ -157,6 +157,7 @@ const (
 
 	reasonNoUser       reason = 69 // a command about a room names a user who does not exist
 	reasonNoOnCallUser reason = 241
+	reasonNoIssuer     reason = 242
 
 	// Company login.
 	reasonCompanyPolicy  reason = 176
@@ -392,6 +393,7 @@ var reasons = map[reason]reasonInfo{
 
 	reasonNoUser:       {parley.ReasonNoSuchUser, ""}, // Explain adds the text, which quotes the request
 	reasonNoOnCallUser: {parley.ReasonNoSuchUser, "the user who is to be on call does not exist: check the name"},
+	reasonNoIssuer:     {parley.ReasonNoSuchUser, missingIssuer},
 
 	reasonCreationRate: {parley.ReasonCreationRateLimit,
 		"this address has created too many users and rooms: try again later"},
@@ -501,15 +503,14 @@ func refuseHost(d parley.Device) parley.Result {
 	return r
 }
 
+const missingIssuer = "the user who makes the request does not exist"
+
 // missingUserOf returns the text for a command about a room that names a user who does not exist.
 func missingUserOf(c parley.Command) string {
 	if c, ok := c.(parley.SetRole); ok && c.User != "" {
-		if c.By == "" {
-			return NoSuchUser(c.User).Detail
-		}
-		return fmt.Sprintf("no user is named %.80q, or none %.80q", c.User, c.By)
+		return NoSuchUser(c.User).Detail
 	}
-	return "the user who makes the request does not exist"
+	return missingIssuer
 }
 
 // NoSuchUser returns the error for a user or a room that does not exist.

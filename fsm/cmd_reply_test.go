@@ -53,7 +53,7 @@ func TestReasonNamesAreDistinct(t *testing.T) {
 	shared := map[parley.Reason][]reason{
 		parley.ReasonNotAuthor:             {reasonNotSender, reasonNotAuthor, reasonCancel},
 		parley.ReasonTargetNotAMember:      {reasonTargetNoMember, reasonOnCall},
-		parley.ReasonNoSuchUser:            {reasonNoUser, reasonNoOnCallUser},
+		parley.ReasonNoSuchUser:            {reasonNoUser, reasonNoOnCallUser, reasonNoIssuer},
 		parley.ReasonRoleTooLow:            {reasonRoom, reasonTopicLocked, reasonManage, reasonOnlyTopic},
 		parley.CodePasswordNeeded.Reason(): {reasonPassword, reasonAdministratorPassword, reasonTokenPassword},
 		parley.ReasonTooManyLinks:          {reasonOwnInvites, reasonOwnResets},
@@ -72,6 +72,15 @@ func TestReasonNamesAreDistinct(t *testing.T) {
 		slices.Sort(got)
 		if (len(got) > 1 || shared[name] != nil) && !slices.Equal(got, shared[name]) {
 			t.Errorf("%s is the name of reasons %v, want %v", name, got, shared[name])
+		}
+	}
+}
+
+func TestExplainNamesOnlyTheMissingUser(t *testing.T) {
+	invite := parley.Request{Command: parley.SetRole{Room: "#ops", By: "Ann", User: "nosuch", Role: parley.RoomInvited}}
+	for r, want := range map[reason]string{reasonNoUser: `no user is named "nosuch"`, reasonNoIssuer: missingIssuer} {
+		if got := Explain(reply{code: parley.CodeNoSuchUser, reason: r}.result(), invite).Detail; got != want {
+			t.Errorf("reason %d: got %q, want %q", r, got, want)
 		}
 	}
 }

@@ -92,7 +92,7 @@ func (c *createRoomCmd) apply(st *state, from origin) reply {
 	case st.rooms[c.Name] != nil:
 		return reply{code: parley.CodeNameTaken}
 	case c.By != "" && st.directory.get(c.By) == nil:
-		return reply{code: parley.CodeNoSuchUser, reason: reasonNoUser}
+		return reply{code: parley.CodeNoSuchUser, reason: reasonNoIssuer}
 	case st.limits.DiskFull:
 		return reply{code: parley.CodeTooManyUsers, reason: reasonDiskFull}
 	case uint64(len(st.rooms)) >= quota:
