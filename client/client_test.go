@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -47,6 +49,33 @@ func TestFollowsRedirect(t *testing.T) {
 			if want := min(1, 2-i); ev.count(Redirected) != want {
 				t.Errorf("through %d: %d redirects, want %d", i, ev.count(Redirected), want)
 			}
+		}
+	})
+}
+
+func TestRepeatedRedirectIsOneEvent(t *testing.T) {
+	var ev events
+	c := &Client{cfg: Config{Events: ev.add}, log: slog.New(slog.DiscardHandler)}
+	for _, kind := range []EventKind{Redirected, Redirected, Retrying, Redirected, Connected, Redirected} {
+		c.emit(Event{Kind: kind, Node: "n1"})
+	}
+	if n := ev.count(Redirected); n != 2 {
+		t.Errorf("%d redirects, want one before the connection and one after it", n)
+	}
+}
+
+func TestSlowFirstAnswerIsNoFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cl := newMemoryCluster(t, 1)
+		dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+			time.Sleep(2 * maxHeadStart) // on the fake clock
+			return cl.dial(ctx, network, addr)
+		}
+		var ev events
+		c := open(t, Config{Servers: cl.addrs(), Dial: dial, Events: ev.add, DialTimeout: 5 * time.Second})
+		must(t, c.Session(), parley.CreateUser{Name: "ann"})
+		if n := ev.count(Retrying); n != 0 {
+			t.Errorf("%d events say that all servers have failed", n)
 		}
 	})
 }

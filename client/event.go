@@ -12,7 +12,7 @@ type EventKind uint8
 const (
 	Connected  EventKind = iota + 1 // to Node at Addr
 	Lost                            // the connection to Node at Addr, because of Err
-	Redirected                      // a server names Node at Addr as the leader
+	Redirected                      // a server names Node at Addr as the leader; repeats are left out
 	Retrying                        // all servers failed, because of Err; the next attempt is in Wait
 )
 
@@ -46,6 +46,14 @@ func (c *Client) emit(e Event) {
 	e.Time = time.Now()
 	c.eventMu.Lock()
 	defer c.eventMu.Unlock()
+	switch {
+	case e.Kind == Connected:
+		c.lastRedirect = ""
+	case e.Kind == Redirected && c.lastRedirect == e.Node:
+		return // followers name a dead leader until they have elected another
+	case e.Kind == Redirected:
+		c.lastRedirect = e.Node
+	}
 	c.log.Debug("client: " + e.String())
 	if c.cfg.Events != nil {
 		c.cfg.Events(e)

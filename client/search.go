@@ -106,7 +106,9 @@ func (c *Client) findServer(ctx context.Context, current *link, n int) *link {
 		c.lastErr = err
 		c.mu.Unlock()
 		wait := roundWait(n)
-		c.emit(Event{Kind: Retrying, Err: err, Wait: wait})
+		if !s.awaitsFirstAnswer() {
+			c.emit(Event{Kind: Retrying, Err: err, Wait: wait})
+		}
 		if l := s.waitBetweenRounds(ctx, wait); l != nil || ctx.Err() != nil {
 			return l
 		}
@@ -324,6 +326,17 @@ func (s *searcher) handle(r reply) (*link, error) {
 		s.record(problem{r.target.addr, r.err, errors.As(r.err, &refusal)})
 	}
 	return nil, nil
+}
+
+// awaitsFirstAnswer reports whether the first attempt at some address is still pending. That server has not
+// failed: to check a password takes longer than a head start. The dial timeout limits how long this lasts.
+func (s *searcher) awaitsFirstAnswer() bool {
+	for addr := range s.pending {
+		if !slices.ContainsFunc(s.problems, func(p problem) bool { return p.addr == addr }) {
+			return true
+		}
+	}
+	return false
 }
 
 // record keeps the last problem of each address.
