@@ -134,7 +134,7 @@ func (r *Remote) hintForServer(addr string, err error) hint {
 	case errors.As(err, &authority):
 		return hint{"if the certificate is self-signed, --ca must name a file from 'parley admin certificate --pem'", true}
 	case errors.As(err, &noTLS):
-		return hint{"this port does not use TLS: leave out --ca and --tls", true}
+		return hint{"this port does not use TLS: leave out --ca and --tls, and unset PARLEY_CA and PARLEY_TLS", true}
 	case !r.UsesTLS() && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) && speaksTLS(addr):
 		return hint{"this port uses TLS: add --tls, or --ca for a self-signed certificate", true}
 	}
