@@ -75,7 +75,7 @@ func TestPaging(t *testing.T) {
 	mara.until(`document.querySelector('#on-call [value=Anouk]')`)
 	mara.Do(click("#on-call summary"), script(`document.querySelector('[name=onCall]').value = 'Anouk'`), click("#on-call .go"))
 	mara.sees("#paging", "Anouk is on call.")
-	mara.sees("#paging .preview", "Everybody")
+	mara.sees("#paging .preview", "would be notified after")
 	mara.Screenshot("on-call.png")
 	mara.Do(click(".fold"), typeInto("#text", "disk full"), click("#urgent"), click(".send"))
 	anouk.sees("#alarm", "disk full")
