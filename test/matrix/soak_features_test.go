@@ -30,7 +30,7 @@ func (t *team) chatFeatures() []feature {
 		{"edits, reactions, deletions", time.Second, t.editAndDelete},
 		{"search", 2 * time.Second, t.search},
 		{"presence", time.Second, t.showPresence},
-		{"files", 4 * time.Second, t.shareFile},
+		{"files", 8 * time.Second, t.shareFile}, // a user has a quota of 1,000 deleted uploads in two hours
 		{"Slack webhook", time.Second, t.postAsSlack},
 		{"Alertmanager webhook", 2 * time.Second, t.fireAndResolve},
 		{"urgent messages, push", 2 * time.Second, t.pageAndConfirm},

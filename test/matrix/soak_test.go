@@ -256,8 +256,9 @@ func (s *soak) sample() (r resources) {
 
 // saveProfiles saves the veteran's profiles beside its data, which is kept if the soak fails.
 func (s *soak) saveProfiles(when string) {
+	collectGarbage(s.env, s.veteran)
 	for _, name := range []string{"heap", "goroutine"} {
-		profile := fetchProfile(s.env, s.veteran, name+"?gc=1")
+		profile := fetchProfile(s.env, s.veteran, name)
 		if err := os.WriteFile(fmt.Sprintf("%s/%s-%s.pprof", s.dir, name, when), []byte(profile), 0o600); err != nil {
 			s.Error(err)
 		}

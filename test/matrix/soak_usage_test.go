@@ -61,7 +61,7 @@ func measureResources(e *env, n *local.Node) resources {
 	r := resources{heap: math.Inf(1), resident: math.Inf(1), goroutines: math.Inf(1), descriptors: math.Inf(1)}
 	for range 3 {
 		time.Sleep(300 * time.Millisecond) // between polls
-		fetchProfile(e, n, "heap?gc=1")    // only for its garbage collection
+		collectGarbage(e, n)
 		var metrics string
 		harness.Eventually(e.T, func() (err error) {
 			metrics, err = n.Get(e.Context(), "/metrics")
@@ -76,6 +76,13 @@ func measureResources(e *env, n *local.Node) resources {
 		r.disk = max(r.disk, measureDisk(e, n)/1e6)
 	}
 	return r
+}
+
+// collectGarbage makes a node run two garbage collections, because what is in a sync.Pool survives one.
+func collectGarbage(e *env, n *local.Node) {
+	for range 2 {
+		fetchProfile(e, n, "gc")
+	}
 }
 
 // numberAfter returns the number in the line of text that begins with prefix.

@@ -5,9 +5,11 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"net/netip"
 	"os"
 	"os/signal"
+	"runtime"
 	"strings"
 	"syscall"
 
@@ -60,6 +62,10 @@ func runNode(args []string) int {
 	f.Uint64Var(&n.Limits.DMHistory, "dm-history", n.Limits.DMHistory, "")
 	f.Parse(args) //nolint:errcheck // it exits
 	s.ClientListen = n.ClientAddr
+
+	// The admin socket serves this. heap?gc=1 collects garbage, too, but then builds a profile of some MB,
+	// which a second collection may count as live heap.
+	http.HandleFunc("GET /debug/pprof/gc", func(http.ResponseWriter, *http.Request) { runtime.GC() })
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
