@@ -16,10 +16,7 @@ import (
 // TestAlertmanager has the real Alertmanager post alerts into a room through its Slack receiver. No
 // alert may be lost when the leader dies, or the node in the webhook's URL.
 func TestAlertmanager(t *testing.T) {
-	binary, err := exec.LookPath("prometheus-alertmanager")
-	if err != nil {
-		t.Skip("Alertmanager is not installed: apt-get install prometheus-alertmanager")
-	}
+	binary := findAlertmanager(t)
 	c := harness.StartCluster(t, 3)
 	first := harness.Leader(t, c)
 	receiver := harness.OtherNodes(c, first)[0]
@@ -35,7 +32,6 @@ func TestAlertmanager(t *testing.T) {
 	parley("room", "create", "#ops", "--user", "robot")
 	token, _, _ := strings.Cut(parley("token", "issue", "--user", "robot", "--room", "#ops", "--scope", "send-only"), "\n")
 
-	dir := t.TempDir()
 	config := fmt.Sprintf(`
 route: {receiver: parley, group_by: [alertname], group_wait: 0s, group_interval: 1s}
 receivers:
@@ -44,42 +40,7 @@ receivers:
       - api_url: http://%s/hooks/%s
         channel: any
 `, receiver.Client, token)
-	if err := os.WriteFile(filepath.Join(dir, "config.yml"), []byte(config), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	port, err := local.FreePort("127.0.0.1", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	address := fmt.Sprint("127.0.0.1:", port)
-	log := &strings.Builder{}
-	cmd := exec.Command(binary, "--config.file", "config.yml", "--storage.path", "data",
-		"--web.listen-address", address, "--cluster.listen-address=")
-	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, log, log
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		cmd.Process.Kill()
-		cmd.Wait()
-		if t.Failed() {
-			t.Log(log)
-		}
-	}()
-	raise := func(alert string) {
-		t.Helper()
-		harness.Eventually(t, func() error { // retry until Alertmanager has started
-			body := `[{"labels":{"alertname":"` + alert + `"}}]`
-			r, err := http.Post("http://"+address+"/api/v2/alerts", "application/json", strings.NewReader(body))
-			if err == nil {
-				r.Body.Close()
-				if r.StatusCode != http.StatusOK {
-					err = fmt.Errorf("alert %s: %s", alert, r.Status)
-				}
-			}
-			return err
-		})
-	}
+	raise := startAlertmanager(t, binary, config)
 	arrives := func(alert string) {
 		t.Helper()
 		harness.Eventually(t, func() error {
@@ -104,4 +65,69 @@ receivers:
 		t.Fatal(err)
 	}
 	arrives("ReceiverDied")
+}
+
+// TestDebiansAlertmanagerAcceptsTheDocumentedSettings covers what make senders cannot, which builds the newest
+// version: an older one refuses to start if it does not know a setting.
+func TestDebiansAlertmanagerAcceptsTheDocumentedSettings(t *testing.T) {
+	t.Parallel()
+	binary := findAlertmanager(t)
+	page, err := os.ReadFile("../../docs/integrations.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, config, _ := strings.Cut(string(page), "# alertmanager.yml\n")
+	config, _, _ = strings.Cut(config, "```")
+	raise := startAlertmanager(t, binary, strings.ReplaceAll(config, "//parley:3000/", "//127.0.0.1:1/"))
+	raise("DiskFull")
+}
+
+// findAlertmanager returns the path of Debian's Alertmanager, or skips the test.
+func findAlertmanager(t *testing.T) string {
+	binary, err := exec.LookPath("prometheus-alertmanager")
+	if err != nil {
+		t.Skip("Alertmanager is not installed: apt-get install prometheus-alertmanager")
+	}
+	return binary
+}
+
+// startAlertmanager runs Alertmanager until the test ends. It returns a function that raises an alert there.
+func startAlertmanager(t *testing.T, binary, config string) (raise func(alert string)) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "config.yml"), []byte(config), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	port, err := local.FreePort("127.0.0.1", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	address := fmt.Sprint("127.0.0.1:", port)
+	log := &strings.Builder{}
+	cmd := exec.Command(binary, "--config.file", "config.yml", "--storage.path", "data",
+		"--web.listen-address", address, "--cluster.listen-address=")
+	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, log, log
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		cmd.Process.Kill()
+		cmd.Wait()
+		if t.Failed() {
+			t.Log(log)
+		}
+	})
+	return func(alert string) {
+		t.Helper()
+		harness.Eventually(t, func() error { // retry until Alertmanager has started
+			body := `[{"labels":{"alertname":"` + alert + `"}}]`
+			r, err := http.Post("http://"+address+"/api/v2/alerts", "application/json", strings.NewReader(body))
+			if err == nil {
+				r.Body.Close()
+				if r.StatusCode != http.StatusOK {
+					err = fmt.Errorf("alert %s: %s", alert, r.Status)
+				}
+			}
+			return err
+		})
+	}
 }

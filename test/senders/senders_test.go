@@ -148,7 +148,7 @@ func TestAnOutagePagesOnce(t *testing.T) {
 }
 
 // documentedConfig returns the configuration of Alertmanager in docs/integrations.md, with the room's webhook
-// and with seconds instead of minutes.
+// and with seconds instead of minutes. It enables the setting that only newer versions have.
 func (r *room) documentedConfig() string {
 	page, err := os.ReadFile("../../docs/integrations.md")
 	check(r.t, err)
@@ -160,6 +160,7 @@ func (r *room) documentedConfig() string {
 	config, _, _ = strings.Cut(config, "```")
 	return strings.NewReplacer(
 		"http://parley:3000/hooks/TOKEN", r.hook(),
+		"# timeout:", "timeout:",
 		"group_wait: 30s", "group_wait: 0s",
 		"group_interval: 1m", "group_interval: 1s",
 		"repeat_interval: 30m", "repeat_interval: 2s",
