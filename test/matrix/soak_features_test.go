@@ -198,7 +198,7 @@ func (t *team) pageAndConfirm(ctx context.Context, n int) error {
 			if err == nil && ok(r.Reports[0]) {
 				return nil
 			}
-			if !pause.For(ctx, 200*time.Millisecond) {
+			if !pause.For(ctx, 20*time.Millisecond) {
 				return fmt.Errorf("the report does not say %q: %+v, %v", what, r.Reports, err)
 			}
 		}

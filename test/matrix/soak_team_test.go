@@ -2,6 +2,7 @@ package matrix
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -143,7 +144,7 @@ func (t *team) createUsersAndRooms() {
 		return newPerson(harness.NewClientWith(e.T, t.clientConfig(parley.Credentials{User: name, Password: harness.Password})))
 	}
 	t.ann, t.ben = register("ann"), register("ben")
-	for _, name := range []string{"cy", "framed", "classic", "grpc", "json", "websocket", "irc", "ircresident", "webresident"} {
+	for _, name := range []string{"framed", "classic", "grpc", "json", "websocket", "irc", "ircresident", "webresident"} {
 		harness.MustDo(e.T, t.anonymous.session, parley.CreateUser{Name: name})
 	}
 	harness.MustAdmin(e.T, t.veteran, "admin", "promote", "ann")
@@ -183,31 +184,57 @@ func (t *team) addPhone(host string) {
 	harness.MustDo(e.T, t.ben.session, parley.SetProfile{User: "ben", Item: parley.ItemDevice + "phone", Value: phone})
 }
 
-// fillTables fills two tables that are bounded, but would grow for hours at the team's pace: the 4,096
-// reports of urgent messages that have ended, and the sessions.
+// fillTables fills the tables that are bounded, but would grow for hours at the team's pace. It does what
+// the features do, so that later entries are as large as those that they replace.
 func (t *team) fillTables() {
-	var all errgroup.Group
-	all.SetLimit(16) // a person may have 20 open urgent messages
-	for n := range 4096 {
+	// A webhook remembers about 5,000 alerts, and the cluster the reports of 4,096 urgent messages.
+	t.useQuickly(5500, t.fireAndResolve, t.pageAndConfirm)
+	// A node caches 4,096 logins with tokens. These also fill the table of sessions.
+	t.useQuickly(4096, t.logInWithNewToken)
+	// Ben keeps 1,000 conversations, and IRC remembers 1,000 users who have left.
+	const passersBy = 1000
+	code, hash := parley.NewInvite()
+	harness.MustDo(t.e.T, t.ann.session, parley.AddInvite{Hash: hash, Lifetime: time.Hour, Uses: passersBy})
+	t.useQuickly(passersBy, func(ctx context.Context, n int) error {
+		name := fmt.Sprint("guest", n)
+		return errors.Join(
+			t.anonymous.do(ctx, parley.CreateUser{Name: name, Invite: code}, parley.Send{From: name, To: "ben", Body: "hello"}),
+			t.visitIRC(ctx, t.veteran, name, "a note"),
+			t.anonymous.do(ctx, parley.DeleteUser{Name: name}),
+		)
+	})
+}
+
+// logInWithNewToken is issueAndRevoke without its slow logins: those with a password, and those that fail.
+func (t *team) logInWithNewToken(ctx context.Context, _ int) error {
+	token := parley.Token{Scope: parley.ScopeFull}
+	login := parley.Credentials{Token: token.Issue("ben")}
+	return errors.Join(
+		t.ben.do(ctx, parley.AddToken{User: "ben", Token: token}),
+		t.withLogin(login, func(bot person) error { return bot.do(ctx, parley.Send{To: "#ops", Body: "deployed"}) }),
+		t.ben.do(ctx, parley.RevokeToken{User: "ben", ID: token.Hash.ID()}),
+	)
+}
+
+// useQuickly uses each of the features so many times, without pauses.
+func (t *team) useQuickly(times int, features ...func(ctx context.Context, n int) error) {
+	const first = 1_000_000 // the regular uses count from 0, and never get here
+	all, ctx := errgroup.WithContext(t.e.Context())
+	all.SetLimit(8) // a person may have 20 open urgent messages
+	for n := range times {
 		all.Go(func() error {
-			ctx, cancel := context.WithTimeout(t.e.Context(), wait.Timeout)
+			ctx, cancel := context.WithTimeout(ctx, wait.Timeout)
 			defer cancel()
-			ann, anonymous := t.ann, t.anonymous
-			if n%4 == 0 {
-				ann, anonymous = newPerson(ann.Client), newPerson(anonymous.Client)
+			for _, use := range features {
+				if err := use(ctx, first+n); err != nil {
+					return err
+				}
 			}
-			r, err := ann.run(ctx, parley.Send{To: "cy", Body: fmt.Sprint("db-", n, " is down"), Attributes: urgent})
-			if err != nil {
-				return err
-			}
-			if err := ann.do(ctx, parley.Confirmation("ann", "cy", r.Message)); err != nil {
-				return err
-			}
-			return anonymous.do(ctx, parley.Ack{User: "cy", UpTo: allMessages})
+			return nil
 		})
 	}
 	if err := all.Wait(); err != nil {
-		t.e.Fatal(err)
+		t.e.Fatal("filling the tables: ", err)
 	}
 }
 

@@ -67,7 +67,8 @@ func (s *soak) run(e *env) {
 	// one before the samples, and one after them.
 	s.compact()
 	logFullAt := s.appliedIndex() + 2*node.MinTrailingLogs
-	s.team.fillTables()
+	s.team.whileIdle(s.team.fillTables)
+	s.printf("the tables are full")
 
 	var deck []func()
 	warm, printed := false, 0
