@@ -64,13 +64,19 @@ func damage(dir string, rng *rand.Rand) (what string, err error) {
 	if err != nil {
 		return "", err
 	}
-	what, b = corruptBytes(b, rng)
+	lastWrite := 0
+	if filepath.Ext(path) == ".stage" {
+		lastWrite = 20 << 10 // at most: one message of sendUnreadMail, and a few of the load
+	}
+	what, b = corruptBytes(b, lastWrite, rng)
 	rel, err := filepath.Rel(dir, path)
 	return rel + ": " + what, errors.Join(err, os.WriteFile(path, b, 0o600))
 }
 
 // corruptBytes damages b at a random offset, and returns a description and the damaged bytes.
-func corruptBytes(b []byte, rng *rand.Rand) (string, []byte) {
+// It puts no zeros into the final lastWrite bytes of the data. There they look like a write that a power loss
+// has cut off, which no node can tell from damage (see "Promises" in docs/reliability.md).
+func corruptBytes(b []byte, lastWrite int, rng *rand.Rand) (string, []byte) {
 	if len(b) == 0 {
 		return "nothing, it is empty", b
 	}
@@ -84,8 +90,11 @@ func corruptBytes(b []byte, rng *rand.Rand) (string, []byte) {
 	part := b[from:min(from+size, len(b))]
 	switch rng.IntN(5) {
 	case 0:
-		clear(part)
-		return fmt.Sprintf("%d bytes at %d are 0", len(part), from), b
+		if lastWrite == 0 || from+size <= used-lastWrite {
+			clear(part)
+			return fmt.Sprintf("%d bytes at %d are 0", len(part), from), b
+		}
+		fallthrough
 	case 1:
 		for i := range part {
 			part[i] = byte(rng.Uint32())
