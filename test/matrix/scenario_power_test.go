@@ -1,6 +1,7 @@
 package matrix
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/parley-chat/parley"
@@ -54,6 +56,14 @@ func powerScenarios() []scenario {
 				"leads again in a term in which it has led",
 			needs: []requirement{needRoot, needFUSE},
 			run:   powerLossInstants,
+		},
+		{
+			name: "power-loss-restart",
+			fault: "a single node dies between a write and its sync, three times; power is lost after each change " +
+				"that its restart makes",
+			expect: "the same",
+			needs:  []requirement{needRoot, needFUSE},
+			run:    powerLossRestart,
 		},
 	}
 }
@@ -213,46 +223,108 @@ func powerLossJoin(e *env) {
 // powerLossInstants records all changes to a node's disk. It then replays them up to 150 random
 // points, simulates a power loss at each, and starts a node on what is left.
 func powerLossInstants(e *env) {
-	e.start(setup{nodes: 1, noLoad: true, faultyDisks: true, recordDisks: true, args: frequentCheckpointFlags(e)})
-	n := e.Nodes()[0]
-	d := e.disks[n].Disk()
-	type event struct {
-		at   int    // number of changes to the disk so far
-		mail int    // number of messages acknowledged by then
-		term uint64 // the node's term, or 0 if it was not read
-	}
-	var events []event
-	s := harness.NewClient(e.T, n.Client)
-	session := s.Session()
-	harness.MustDo(e.T, session, parley.CreateUser{Name: "sleeper"})
-	sent := 0
+	r := startRecording(e)
 	for range 4 {
-		for range 20 + e.rng.IntN(60) {
-			sent++
-			harness.MustDo(e.T, session, parley.Send{To: "sleeper", Body: messageBody(sent)})
-			events = append(events, event{d.Changes(), sent, 0})
-		}
-		term, err := termOf(e.Context(), s)
-		if err != nil {
-			e.Fatal(err)
-		}
-		events = append(events, event{d.Changes(), sent, term})
-		n.Kill()
-		e.startNode(n)
+		r.sendMail()
+		r.node.Kill()
+		e.startNode(r.node)
 		e.awaitReady()
 	}
-	n.Kill()
-	all := d.Changes()
 	var instants []int
 	for range 150 {
-		instants = append(instants, 1+e.rng.IntN(all))
+		instants = append(instants, 1+e.rng.IntN(r.changes()))
 	}
+	r.losePowerAfter(instants)
+}
+
+// powerLossRestart checks that a new process builds nothing on what the old one has written, but not synced.
+func powerLossRestart(e *env) {
+	r := startRecording(e)
+	var instants []int
+	for range 3 {
+		r.sendMail()
+		e.allowExit(r.node, true)
+		r.disk.Set(faultfs.Trouble{On: faultfs.Syncs, Err: syscall.EIO})
+		answered := make(chan error, 1)
+		r.session.Start(e.Context(), r.nextMessage(), func(result parley.Result, err error) {
+			answered <- cmp.Or(err, result.Err())
+		})
+		e.awaitExit(r.node, wait.Timeout)
+		r.disk.Set(faultfs.Trouble{})
+
+		died := r.changes()
+		e.startNode(r.node)
+		e.allowExit(r.node, false)
+		if err := <-answered; err != nil {
+			e.Fatal(err)
+		}
+		for at := died; at <= r.changes(); at++ {
+			instants = append(instants, at)
+		}
+	}
+	r.losePowerAfter(instants)
+}
+
+// recording is a single node whose disk records all changes, and what the node had promised at each of them.
+type recording struct {
+	e        *env
+	node     *local.Node
+	disk     *disk
+	client   parley.Service
+	session  *parley.Session
+	sent     int // number of messages so far
+	promises []promise
+}
+
+// promise is what a node must still know after a power loss.
+type promise struct {
+	at   int    // number of changes to the disk so far
+	mail int    // number of messages acknowledged by then
+	term uint64 // the node's term, or 0 if it was not read
+}
+
+func startRecording(e *env) *recording {
+	e.start(setup{nodes: 1, noLoad: true, faultyDisks: true, recordDisks: true, args: frequentCheckpointFlags(e)})
+	n := e.Nodes()[0]
+	c := harness.NewClient(e.T, n.Client)
+	r := &recording{e: e, node: n, disk: e.disks[n], client: c, session: c.Session()}
+	harness.MustDo(e.T, r.session, parley.CreateUser{Name: "sleeper"})
+	return r
+}
+
+// changes returns how many changes the disk has recorded.
+func (r *recording) changes() int { return r.disk.Disk().Changes() }
+
+func (r *recording) nextMessage() parley.Send {
+	r.sent++
+	return parley.Send{To: "sleeper", Body: messageBody(r.sent)}
+}
+
+// sendMail sends some dozen messages, one after the other, and reads the node's term.
+func (r *recording) sendMail() {
+	for range 20 + r.e.rng.IntN(60) {
+		harness.MustDo(r.e.T, r.session, r.nextMessage())
+		r.promises = append(r.promises, promise{r.changes(), r.sent, 0})
+	}
+	term, err := termOf(r.e.Context(), r.client)
+	if err != nil {
+		r.e.Fatal(err)
+	}
+	r.promises = append(r.promises, promise{r.changes(), r.sent, term})
+}
+
+// losePowerAfter ends the recording. For each number of changes in instants, it starts a node on what a
+// power loss would have left then, and checks the promises.
+func (r *recording) losePowerAfter(instants []int) {
+	e := r.e
+	r.node.Kill()
+	all := r.changes()
 	slices.Sort(instants)
-	dir, replay := e.ramDir(), d.Replay()
+	dir, replay := e.ramDir(), r.disk.Disk().Replay()
 	for _, at := range instants {
 		e.fault("power loss at an instant", "%d of %d changes", at, all)
-		var want event
-		for _, v := range events {
+		var want promise
+		for _, v := range r.promises {
 			if v.at <= at {
 				want.mail, want.term = v.mail, max(want.term, v.term)
 			}
@@ -288,7 +360,7 @@ func powerLossInstants(e *env) {
 		}
 		os.RemoveAll(to)
 	}
-	e.delivery.Sent, e.delivery.Acknowledged, e.delivery.Delivered = sent, sent, sent
+	e.delivery.Sent, e.delivery.Acknowledged, e.delivery.Delivered = r.sent, r.sent, r.sent
 	e.remarks = append(e.remarks, fmt.Sprintf("%d changes recorded", all))
 }
 

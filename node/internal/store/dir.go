@@ -72,7 +72,7 @@ func (id identity) sum() string {
 }
 
 // OpenDir locks the data directory of the named node and reads its identity. It makes the
-// directory if it is missing.
+// directory if it is missing, and syncs what an earlier process has left in it.
 func OpenDir(path, name string) (*Dir, error) {
 	d, err := lockDir(path)
 	if err != nil {
@@ -91,10 +91,32 @@ func OpenDir(path, name string) (*Dir, error) {
 	if err := makeDir(d.dataPath()); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
+	if err := d.syncData(); err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
 	if err := d.loadKey(); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
 	return d, nil
+}
+
+// syncData fsyncs the log, the state and their directories. A process that dies between a write and its fsync
+// leaves data that the next one can read, but that a power loss would still undo. Nothing may be built on that:
+// a log entry would be in raft-boltdb but not in the staging file, and bbolt would overwrite pages that its
+// last durable transaction needs.
+func (d *Dir) syncData() error {
+	return filepath.WalkDir(d.dataPath(), func(path string, e fs.DirEntry, err error) error {
+		switch {
+		case path == d.FilesPath() && e.IsDir():
+			return fs.SkipDir // there may be very many, and package files takes care of them
+		case err == nil && (e.IsDir() || e.Type().IsRegular()):
+			err = disk.Sync(path)
+		}
+		if errors.Is(err, fs.ErrPermission) {
+			return nil // the node cannot build on what it cannot read
+		}
+		return err
+	})
 }
 
 func (d *Dir) dataPath() string { return filepath.Join(d.path, d.data) }
