@@ -131,10 +131,16 @@ func TestMatrix(t *testing.T) {
 					say("%-24s NOT RUN: %s", r.name, why)
 					t.Skip(why)
 				}
-				began := time.Now()
+				began, result := time.Now(), ""
+				t.Cleanup(func() { // runs after all checks, also after t.Fatal
+					if t.Failed() {
+						result = "FAILED; the reason follows at the end"
+					}
+					say("%-24s seed %-14d %4v  %s", r.name, seed+i, time.Since(began).Round(time.Second), result)
+				})
 				o := runScenario(t, r, seed+i)
 				sum.add(r.name, o)
-				say("%-24s seed %-14d %4v  %v", r.name, seed+i, time.Since(began).Round(time.Second), o)
+				result = o.String()
 			})
 		}
 	}
