@@ -378,16 +378,21 @@ func (e *env) describeDivergence() string {
 	return ""
 }
 
-// maxDescriptors bounds the file descriptors that a node needs for its files, listeners and peer
-// connections. Each client of the load adds one.
-const maxDescriptors = 56
+// maxDescriptors bounds the file descriptors that a node needs.
+func (e *env) maxDescriptors() int {
+	const (
+		own     = 26 // for its files and listeners
+		perPeer = 15 // for its connections to and from one other node
+	)
+	return own + perPeer*(len(e.Nodes())-1) + e.load.NumClients
+}
 
 // checkDescriptors fails the run if a node leaks file descriptors. It works only on Linux.
 func (e *env) checkDescriptors() {
 	if runtime.GOOS != "linux" {
 		return
 	}
-	most := maxDescriptors + e.load.NumClients
+	most := e.maxDescriptors()
 	for _, n := range e.Nodes() {
 		var open []os.DirEntry
 		for range 100 {

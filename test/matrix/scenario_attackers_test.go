@@ -152,7 +152,7 @@ func checkHandshakeDescriptors(e *env) {
 		}
 	}
 	e.remarks = append(e.remarks, fmt.Sprintf("at most %d descriptors", peak))
-	if most := maxHandshakes + maxDescriptors + e.load.NumClients + otherClients; peak < maxHandshakes || peak > most {
+	if most := maxHandshakes + e.maxDescriptors() + otherClients; peak < maxHandshakes || peak > most {
 		e.Errorf("a node had %d open descriptors, want %d to %d", peak, maxHandshakes, most)
 	}
 }

@@ -90,7 +90,10 @@ func (t terminals) hexChat() speaker {
 }
 
 func (t terminals) erc() speaker {
-	lines := append([]string{"(setq native-comp-deferred-compilation nil erc-auto-query 'bury)"}, documentedCommands(t.e, "ERC")...)
+	lines := append([]string{
+		"(setq native-comp-deferred-compilation nil erc-auto-query 'bury)",
+		"(setq erc-accidental-paste-threshold-seconds nil)", // otherwise it refuses fast input as a paste
+	}, documentedCommands(t.e, "ERC")...)
 	t.open("eve", "emacs", "-Q", "-nw", "-l", t.configure(t.e.dir, "erc.el", append(lines, "(setq erc-join-buffer 'bury)")...))
 	eve := t.speaker("eve")
 	t.waitFor(eve.screen, "to meet the others")

@@ -61,8 +61,8 @@ func resourceScenarios() []scenario {
 		{
 			name:  "never-acknowledged",
 			fault: "120,000 messages, an hour's worth at 33 per second, are sent to a reader that acknowledges none",
-			expect: "100,000 are accepted, and the others are refused with the limit named; no node grows by more than " +
-				"256 MiB, nor its data beyond 512 MiB; once the reader acknowledges, mail is accepted again",
+			expect: "75,000 are accepted, the quota of anonymous senders, and the others are refused with the limit named; " +
+				"no node grows by more than 256 MiB, nor its data beyond 512 MiB; once the reader acknowledges, mail is accepted again",
 			needs: []requirement{needProc},
 			run:   neverAcknowledged,
 		},
@@ -300,7 +300,7 @@ func (e *env) wantGrowthBelow(grown, most int) {
 }
 
 func neverAcknowledged(e *env) {
-	const limit, sent = 100_000, 120_000
+	const limit, sent = 75_000, 120_000 // anonymous clients may fill three quarters of a mailbox
 	e.start(setup{senders: 1, mailboxes: 2})
 	c := harness.NewClientWith(e.T, client.Config{Servers: e.Servers(), Dial: e.Dial})
 	s := c.Session()
