@@ -244,6 +244,7 @@ func powerLossRestart(e *env) {
 	for range 3 {
 		r.sendMail()
 		e.allowExit(r.node, true)
+		// This disk keeps the write pending, so the error has the effect of a kill at just that moment.
 		r.disk.Set(faultfs.Trouble{On: faultfs.Syncs, Err: syscall.EIO})
 		answered := make(chan error, 1)
 		r.session.Start(e.Context(), r.nextMessage(), func(result parley.Result, err error) {

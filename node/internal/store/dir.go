@@ -72,7 +72,7 @@ func (id identity) sum() string {
 }
 
 // OpenDir locks the data directory of the named node and reads its identity. It makes the
-// directory if it is missing, and syncs what an earlier process has left in it.
+// directory if it is missing.
 func OpenDir(path, name string) (*Dir, error) {
 	d, err := lockDir(path)
 	if err != nil {
@@ -91,35 +91,14 @@ func OpenDir(path, name string) (*Dir, error) {
 	if err := makeDir(d.dataPath()); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
-	if err := d.syncData(); err != nil {
-		return nil, errors.Join(err, d.Close())
-	}
 	if err := d.loadKey(); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
 	return d, nil
 }
 
-// syncData fsyncs the log, the state and their directories. A process that dies between a write and its fsync
-// leaves data that the next one can read, but that a power loss would still undo. Nothing may be built on that:
-// a log entry would be in raft-boltdb but not in the staging file, and bbolt would overwrite pages that its
-// last durable transaction needs.
-func (d *Dir) syncData() error {
-	return filepath.WalkDir(d.dataPath(), func(path string, e fs.DirEntry, err error) error {
-		switch {
-		case path == d.FilesPath() && e.IsDir():
-			return fs.SkipDir // there may be very many, and package files takes care of them
-		case err == nil && (e.IsDir() || e.Type().IsRegular()):
-			err = disk.Sync(path)
-		}
-		if errors.Is(err, fs.ErrPermission) {
-			return nil // the node cannot build on what it cannot read
-		}
-		return err
-	})
-}
-
-func (d *Dir) dataPath() string { return filepath.Join(d.path, d.data) }
+func (d *Dir) dataPath() string  { return filepath.Join(d.path, d.data) }
+func (d *Dir) statePath() string { return filepath.Join(d.dataPath(), "state") }
 
 func lockDir(path string) (*Dir, error) {
 	if err := makeDir(path); err != nil {
@@ -176,15 +155,50 @@ func (d *Dir) Commit() error {
 }
 
 // OpenStore opens the log, term and vote. It sets cfg.Path and cfg.Fresh.
+//
+// First it fsyncs the log, the state and their directories. A process that dies between a write and its fsync
+// leaves data that the next one can read, but that a power loss would still undo. Nothing may be built on that:
+// a log entry would be in raft-boltdb but not in the staging file, and bbolt would overwrite pages that its
+// last durable transaction needs. Package files does the same for the attachments.
 func (d *Dir) OpenStore(cfg Config) (*Store, error) {
+	if err := errors.Join(disk.Sync(d.path), syncFiles(d.dataPath()), syncFiles(d.statePath())); err != nil {
+		return nil, fmt.Errorf("cannot flush the node's data to its disk: %w", err)
+	}
 	cfg.Path, cfg.Fresh = filepath.Join(d.dataPath(), stableFile), d.Fresh
 	return Open(cfg)
+}
+
+// syncFiles fsyncs a directory and the files in it. It follows symbolic links. It skips what is missing or
+// may not be read, because nothing can be built on that.
+func syncFiles(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return unlessUnreadable(err)
+	}
+	for _, e := range entries {
+		path := filepath.Join(dir, e.Name())
+		info, err := os.Stat(path)
+		if err == nil && info.Mode().IsRegular() {
+			err = disk.Sync(path)
+		}
+		if unlessUnreadable(err) != nil {
+			return err
+		}
+	}
+	return disk.Sync(dir)
+}
+
+func unlessUnreadable(err error) error {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
+		return nil
+	}
+	return err
 }
 
 // StatePath returns the directory of the state machine. It returns ErrDamaged if that is missing or
 // empty, unless the data directory is fresh.
 func (d *Dir) StatePath() (string, error) {
-	path := filepath.Join(d.dataPath(), "state")
+	path := d.statePath()
 	if d.Fresh {
 		return path, nil
 	}
