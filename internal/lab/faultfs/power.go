@@ -18,7 +18,7 @@ func (d *Disk) PowerLoss(rng *rand.Rand) *Disk {
 		n := d.nodes[id]
 		if n.typ != directory {
 			b := surviving(n, rng)
-			found.nodes[id] = &node{id: id, typ: n.typ, content: b, durable: slices.Clone(b)}
+			found.nodes[id] = &node{id: id, typ: n.typ, content: b, durable: cloneContent(b)}
 			return
 		}
 		dir := newDir(id)
@@ -35,6 +35,16 @@ func (d *Disk) PowerLoss(rng *rand.Rand) *Disk {
 	return found
 }
 
+// cloneContent copies a file's content in pieces. A copy cannot be preempted, so a long one delays the garbage
+// collector, and with it the goroutines that serve other disks. Under the race detector, that can take seconds.
+func cloneContent(b []byte) []byte {
+	clone := make([]byte, 0, len(b))
+	for piece := range slices.Chunk(b, 1<<20) {
+		clone = append(clone, piece...)
+	}
+	return clone
+}
+
 // survival says how much of the unsynced data survives.
 type survival uint8
 
@@ -48,14 +58,14 @@ const (
 
 // surviving returns the bytes of a file after a loss of power. mu is held.
 func surviving(n *node, rng *rand.Rand) []byte {
-	b := slices.Clone(n.durable)
+	b := cloneContent(n.durable)
 	if len(n.unsynced) == 0 {
 		return b
 	}
 	switch survival(rng.IntN(int(kinds))) {
 	case none:
 	case all:
-		b = slices.Clone(n.content)
+		b = cloneContent(n.content)
 	case prefix:
 		whole := rng.IntN(len(n.unsynced))
 		for _, o := range n.unsynced[:whole] {
@@ -79,7 +89,7 @@ func torn(before []byte, ops []op, rng *rand.Rand) []byte {
 		longest = max(longest, size)
 		versions = append(versions, size)
 	}
-	after := slices.Clone(before)
+	after := cloneContent(before)
 	after = resized(after, longest)
 	for _, s := range touched(ops, longest) {
 		sector := make([]byte, Sector)
