@@ -60,7 +60,7 @@ func run(name string, list bool) error {
 	if err != nil {
 		return err
 	}
-	survivors := 0
+	survivors, broken := 0, 0
 	healthy := make(map[string]bool) // tests that pass without a mutant
 	for _, m := range all {
 		if test := strings.Join(m.test, " "); !healthy[test] {
@@ -75,7 +75,8 @@ func run(name string, list bool) error {
 		took := time.Since(began).Round(time.Second)
 		switch {
 		case err != nil:
-			return fmt.Errorf("%s: %w\n%s", m.name, err, out)
+			broken++
+			fmt.Printf("BROKEN   %-28s %4v  %v\n%s\n", m.name, took, err, out)
 		case caught:
 			fmt.Printf("caught   %-28s %4v  %s\n", m.name, took, m.what)
 		default:
@@ -83,8 +84,8 @@ func run(name string, list bool) error {
 			fmt.Printf("SURVIVED %-28s %4v  %s\n%s\n", m.name, took, m.what, out)
 		}
 	}
-	if survivors > 0 {
-		return fmt.Errorf("%d of %d mutants survived", survivors, len(all))
+	if survivors > 0 || broken > 0 {
+		return fmt.Errorf("of %d mutants, %d survived, and %d could not be tried", len(all), survivors, broken)
 	}
 	fmt.Printf("%d mutants, all caught\n", len(all))
 	return nil
