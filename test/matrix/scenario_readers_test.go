@@ -32,7 +32,8 @@ import (
 // readerFailoverLimit is how soon a reader must continue at another node when its own is partitioned.
 const readerFailoverLimit = 8 * time.Second
 
-// readers is a set of clients, one for each protocol, that read #lobby at the same node.
+// readers is a set of clients, one for each protocol, that read #lobby at the same node. Each closes its
+// connections when its context ends. Otherwise they would count as descriptors that a node has leaked.
 type readers struct {
 	*env
 	node *local.Node
@@ -119,6 +120,7 @@ func (r *readers) client(ctx context.Context, user string, anyNode bool) {
 		Events:  func(ev client.Event) { r.note("%s: %v", user, ev) },
 	})
 	go func() {
+		defer c.Close()
 		for m, err := range c.Watch(ctx, user, 0) {
 			r.got <- fmt.Sprintf("client %s %v", m.Body, err)
 		}
@@ -155,7 +157,7 @@ func (r *readers) json(ctx context.Context, user string) {
 		r.Fatal(err)
 	}
 	req.Header.Set("Content-Type", "application/json")
-	res, err := (&http.Client{Transport: &http.Transport{DialContext: r.dial}}).Do(req)
+	res, err := (&http.Client{Transport: &http.Transport{DialContext: r.dial, DisableKeepAlives: true}}).Do(req)
 	if err != nil {
 		r.Fatal(err)
 	}
@@ -188,6 +190,7 @@ func (r *readers) webClient(ctx context.Context, browser context.Context, user s
 	p := webclient.Open(r.T, browser, r.node.Client)
 	p.Enter(user)
 	go func() {
+		defer chromedp.Cancel(p.Ctx) //nolint:errcheck // the check of the descriptors sees it
 		for shown := 0; ctx.Err() == nil; time.Sleep(50 * time.Millisecond) { // between polls
 			messages := p.Messages()
 			for ; shown < len(messages); shown++ {
