@@ -20,6 +20,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/parley-chat/parley/internal/lab/bench"
 )
 
 func main() {
@@ -165,17 +167,37 @@ func compare(ctx context.Context, s settings, dir string, systems []system, load
 	return failed
 }
 
-// measure puts a new cluster of a system under all loads.
-func measure(ctx context.Context, s settings, dir string, sys system, loads []load, report func(load, result)) (err error) {
+// measure puts a system under the loads that it supports. Rooms get a cluster of their own, because the other
+// loads leave a million messages in NATS, and then a thousand readers do not start within a minute.
+func measure(ctx context.Context, s settings, dir string, sys system, loads []load, report func(load, result)) error {
+	var mail, rooms []load
+	for _, l := range loads {
+		if !sys.supports(l) {
+			continue
+		}
+		if l.mode == bench.Room {
+			rooms = append(rooms, l)
+		} else {
+			mail = append(mail, l)
+		}
+	}
+	if err := measureCluster(ctx, s, dir, sys, mail, report); err != nil {
+		return err
+	}
+	return measureCluster(ctx, s, dir, sys, rooms, report)
+}
+
+// measureCluster puts one new cluster of a system under the loads, one after the other.
+func measureCluster(ctx context.Context, s settings, dir string, sys system, loads []load, report func(load, result)) (err error) {
+	if len(loads) == 0 {
+		return nil
+	}
 	c, err := sys.start(ctx, filepath.Join(dir, "cluster"))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, c.close()) }()
 	for _, l := range loads {
-		if !sys.supports(l) {
-			continue
-		}
 		r, err := l.run(ctx, c, s)
 		if err != nil {
 			return fmt.Errorf("%s: %w", l.name, err)
