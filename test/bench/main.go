@@ -55,7 +55,7 @@ func parseFlags(args []string, stderr io.Writer) (settings, error) {
 	f.BoolVar(&s.files, "files", false, "measure files instead of messages")
 	f.StringVar(&s.peers, "peers", "", "compare only these `systems`, for instance parley,nats-always,nats-default,etcd,parley-irc,inspircd")
 	f.StringVar(&s.loads, "loads", "", "measure only these `loads`, for instance one,loop64,loop256,conn1,conn16,push,room,irc,web,kill")
-	f.IntVar(&s.rounds, "rounds", 3, "`number` of rounds; each system gets a new cluster in each")
+	f.IntVar(&s.rounds, "rounds", 3, "`number` of rounds; each system gets new clusters in each")
 	f.DurationVar(&s.duration, "duration", 3*time.Second, "`time` to measure each load")
 	f.DurationVar(&s.warmup, "warmup", time.Second, "`time` under load before that")
 	f.StringVar(&s.dir, "dir", "", "`directory` for the servers' data (default: the system's for temporary files)")
