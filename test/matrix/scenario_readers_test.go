@@ -190,7 +190,8 @@ func (r *readers) webClient(ctx context.Context, browser context.Context, user s
 	p := webclient.Open(r.T, browser, r.node.Client)
 	p.Enter(user)
 	go func() {
-		defer chromedp.Cancel(p.Ctx)                                          //nolint:errcheck // the check of the descriptors sees it
+		defer chromedp.Cancel(p.Ctx) //nolint:errcheck // the check of the descriptors sees it
+
 		for shown := 0; ctx.Err() == nil; time.Sleep(50 * time.Millisecond) { // between polls
 			messages := p.Messages()
 			for ; shown < len(messages); shown++ {
