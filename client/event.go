@@ -24,6 +24,10 @@ type Event struct {
 	Addr string        // host:port
 	Err  error         // Lost, Retrying
 	Wait time.Duration // Retrying
+
+	// FailedAt says, for Connected, when the previous connection was lost, or since when it had left
+	// requests unanswered. It is zero for the first connection, and if the previous one still worked.
+	FailedAt time.Time
 }
 
 // String describes the event in a few words.

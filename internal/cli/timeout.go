@@ -41,7 +41,7 @@ func (r *Remote) WithTimeout(ctx context.Context, c *client.Client) (context.Con
 			case <-ctx.Done():
 				return
 			case <-timeout.C:
-				cancel(fmt.Errorf("no answer within %v: %w", r.Timeout, r.lastError(ctx, c)))
+				cancel(fmt.Errorf("no answer within %v: %w", r.Timeout, r.Diagnose(ctx, c)))
 				return
 			case <-tick.C:
 			}
@@ -66,8 +66,8 @@ func (r *Remote) WithTimeout(ctx context.Context, c *client.Client) (context.Con
 	return ctx, func() { cancel(nil) }
 }
 
-// lastError diagnoses why c has not received an answer: no connection, no leader, or a silent node.
-func (r *Remote) lastError(ctx context.Context, c *client.Client) error {
+// Diagnose finds out why c has not received an answer: no connection, no leader, or a silent node.
+func (r *Remote) Diagnose(ctx context.Context, c *client.Client) error {
 	if err := c.LastError(); err != nil {
 		return r.Explain(err)
 	}

@@ -43,7 +43,7 @@ type screen interface {
 	// open shows which conversation is open, or "" for none. It reports whether this screen
 	// supports open conversations.
 	open(conversation string) bool
-	// event shows a change of the connection.
+	// event shows which node serves the chat, and how the search for the first one goes.
 	event(e client.Event)
 	// close restores the terminal.
 	close()
@@ -139,18 +139,25 @@ func runChat(ctx context.Context, a *cli.App, r *cli.Remote) error {
 		r.Login.Prompt = c.readPassword
 	}
 	connectAs := func(who parley.Credentials) (backend, error) {
+		failovers := newFailoverReporter(scr.note)
 		c, err := r.Dial(func(cfg *client.Config) {
 			cfg.Credentials = client.Static(who)
 			cfg.Events = func(e client.Event) {
 				e.Err = r.Explain(e.Err)
 				scr.event(e)
+				failovers.noteEvent(e)
 			}
 		})
 		if err != nil {
 			return backend{}, err
 		}
+		stopReporting := failovers.start(c, func(ctx context.Context) error { return r.Diagnose(ctx, c) })
 		return backend{
-			Service: c, session: cli.NewSession(c), node: c.Node, close: func() { c.Close() },
+			Service: c, session: cli.NewSession(c), node: c.Node,
+			close: func() {
+				stopReporting()
+				c.Close()
+			},
 			withTimeout: func(ctx context.Context) (context.Context, context.CancelFunc) { return r.WithTimeout(ctx, c) },
 			receive: func(ctx context.Context, user string) iter.Seq2[parley.Message, error] {
 				return c.Receive(ctx, user, 0)

@@ -19,13 +19,10 @@ import (
 type listenCmd struct {
 	*cli.App
 	cli.Remote
-	json         bool
-	count        uint64
-	drain        bool
-	quiet        bool
-	wasConnected bool // a connection has been established before
-
-	outageUntil time.Time // retries before this time belong to an outage that was already reported
+	json  bool
+	count uint64
+	drain bool
+	quiet bool
 }
 
 func newListenCmd(a *cli.App) *cobra.Command {
@@ -57,11 +54,16 @@ is deleted (1), or as --count and --drain say.`,
 
 func (l *listenCmd) run(ctx context.Context, user string) error {
 	l.Login.User = cmp.Or(l.Login.User, user)
-	c, err := l.Dial(func(cfg *client.Config) { cfg.Events = l.reportEvent })
+	failovers := newFailoverReporter(func(line string) { fmt.Fprintf(l.Stderr, "parley: %s\n", cli.Escape(line)) })
+	c, err := l.Dial(func(cfg *client.Config) { cfg.Events = failovers.noteEvent })
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+	if !l.quiet {
+		stopReporting := failovers.start(c, func(ctx context.Context) error { return l.Diagnose(ctx, c) })
+		defer stopReporting()
+	}
 	opening, cancel := l.WithTimeout(ctx, c)
 	box, err := peekMailbox(opening, c, user)
 	cancel()
@@ -140,24 +142,6 @@ func (l *listenCmd) print(ctx context.Context, c *client.Client, user string, en
 		}
 	}
 	return last, nil
-}
-
-// reportEvent prints failovers on stderr. The client reports one event at a time.
-func (l *listenCmd) reportEvent(e client.Event) {
-	failover := l.wasConnected
-	l.wasConnected = l.wasConnected || e.Kind == client.Connected
-	switch {
-	case l.quiet || !failover:
-	case e.Kind != client.Retrying:
-		fmt.Fprintf(l.Stderr, "parley: %s\n", cli.Escape(e.String()))
-	// The backoff has grown beyond the time of an election. The connection may still be up, so no
-	// other event would tell the user.
-	case e.Wait >= time.Second:
-		if e.Time.After(l.outageUntil) {
-			fmt.Fprintf(l.Stderr, "parley: %s; still trying\n", cli.Escape(e.Err.Error()))
-		}
-		l.outageUntil = e.Time.Add(3 * e.Wait)
-	}
 }
 
 // peekMailbox returns the number of a user's unread messages and the ID of the newest one, without

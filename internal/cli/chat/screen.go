@@ -154,10 +154,11 @@ type console struct {
 	// Urgent messages have a cooldown of their own, so that a mention cannot silence them.
 	mentionBell, urgentBell bell
 
-	mu          sync.Mutex
-	user        string
-	node        string // "" while not connected
-	lastProblem string // the last kind of connection problem shown, to suppress repeats
+	mu           sync.Mutex
+	user         string
+	node         string // "" while not connected
+	wasConnected bool   // there has been a connection
+	lastProblem  string // the last kind of problem that was shown before that, to suppress repeats
 
 	conversation string // the open conversation, for the prompt
 	waiting      int    // how many urgent messages wait for the user, for the prompt
@@ -353,32 +354,31 @@ func (c *console) open(conversation string) bool {
 	return true
 }
 
-// event shows that a node was lost, and which node serves now.
+// event keeps the node in the prompt up to date. It prints notes only up to the first connection: from
+// then on, a failoverReporter does.
 func (c *console) event(e client.Event) {
 	c.mu.Lock()
-	text := e.String()
-	if e.Node == c.node && e.Kind != client.Lost { // a reconnect to the same node, after a login, is no news
-		text = ""
-	}
+	defer c.mu.Unlock()
 	switch e.Kind {
 	case client.Connected:
-		c.node, c.lastProblem = e.Node, ""
+		if !c.wasConnected {
+			c.note(e.String())
+		}
+		c.node, c.wasConnected = e.Node, true
 	case client.Lost:
 		c.node = ""
-	case client.Retrying: // shown once for each kind of problem
-		text = fmt.Sprint(e.Err)
-		problem, _, _ := strings.Cut(text, ":")
-		text += "; still trying"
-		if problem == c.lastProblem {
-			text = ""
+	case client.Retrying:
+		problem, _, _ := strings.Cut(e.Err.Error(), ":")
+		if !c.wasConnected && problem != c.lastProblem {
+			c.note(e.Err.Error() + "; still trying")
 		}
 		c.lastProblem = problem
+		return
+	default:
+		return
 	}
 	c.updatePrompt()
-	c.mu.Unlock()
-	if text != "" {
-		c.note(text)
-	}
+	_, _ = c.t.Write(nil) // redraws the prompt
 }
 
 // updatePrompt sets the prompt, such as "alice@n1 #ops> ". The caller must hold c.mu once

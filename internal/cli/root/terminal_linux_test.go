@@ -148,8 +148,12 @@ func TestChatOnATerminal(t *testing.T) {
 	if err := exec.Command("kill", "-9", d.pids[victim]).Run(); err != nil {
 		t.Fatal(err)
 	}
-	p.expect(`-- lost ` + node)
-	next := p.expect(`-- connected to (n[123]) `)
+	notice := p.expect(`-- (.*\bn[123]\b.*)\r\n`)
+	failover := regexp.MustCompile(`^` + node + ` is down; now at (n[123]) \(\d+ ms\)$`).FindStringSubmatch(notice)
+	if failover == nil {
+		t.Fatalf("the first notice after the death of %s is %q", node, notice)
+	}
+	next := failover[1]
 	if next == node {
 		t.Errorf("connected to the dead node %s", next)
 	}
