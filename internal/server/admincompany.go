@@ -38,6 +38,7 @@ type AdminCompanyLogin struct {
 	Name         string             `json:"name,omitempty"`
 	Issuer       string             `json:"issuer,omitempty"`
 	ClientID     string             `json:"client_id,omitempty"`
+	HasSecret    bool               `json:"has_secret,omitempty"`
 	Group        string             `json:"group,omitempty"`
 	RedirectURIs []string           `json:"redirect_uris"`
 	Sync         *parley.SyncStatus `json:"sync,omitempty"`
@@ -48,7 +49,7 @@ func (v *server) companyLogin(ctx context.Context) (AdminCompanyLogin, error) {
 	s := v.node.CompanySettings()
 	return AdminCompanyLogin{
 		On: s.On(), Name: s.Provider.Name, Issuer: s.Provider.Issuer, ClientID: s.Provider.ClientID, Group: s.Provider.Group,
-		RedirectURIs: v.redirectURIs(), Sync: v.node.SyncStatus(),
+		HasSecret: s.Provider.ClientSecret != "", RedirectURIs: v.redirectURIs(), Sync: v.node.SyncStatus(),
 	}, err
 }
 

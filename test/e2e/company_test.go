@@ -321,3 +321,16 @@ func (c *company) runCommandsOfManual() {
 		c.admin(args...)
 	}
 }
+
+func TestCompanyLoginLosesNoSettingByOmission(t *testing.T) {
+	t.Parallel()
+	c := startCompany(t, 1)
+	n := c.cluster.Nodes()[0]
+	set := []string{"admin", "company-login", "set", "--issuer", c.provider.URL, "--client-id", oidcprovider.ClientID}
+	_, _, refusal := harness.RunAdmin(t, n, append(set, "--name", "Acme")...)
+	c.wantText(refusal, "give --client-secret-file again")
+	_, _, refusal = harness.RunAdmin(t, n, append(set, "--client-secret-file", c.file("new"))...)
+	c.wantText(refusal, "give --name again")
+	_, out, _ := harness.RunAdmin(t, n, append(set, "--client-secret-file", "", "--name", "")...)
+	c.wantText(out, "Log in with 127.0.0.1")
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"net/url"
 	"os"
 	"strings"
 	"text/tabwriter"
@@ -66,13 +67,13 @@ Whoever controls the provider can then log in as any linked user.`,
 			if err != nil {
 				return err
 			}
+			args.ClientSecret = string(secret)
 			if err := r.checkReplacement(cmd, args); err != nil {
 				return r.ReportJSON(r.json, err)
 			}
 			if secret == "" {
 				fmt.Fprintln(r.Stderr, "warning: without --client-secret-file, the provider must know Parley as a public client")
 			}
-			args.ClientSecret = string(secret)
 			return runAction(cmd, r, "company-login-set", args, r.showCompanyLogin)
 		},
 	}
@@ -86,7 +87,7 @@ Whoever controls the provider can then log in as any linked user.`,
 	return cmd
 }
 
-// checkReplacement guards against two mistakes in settings that replace earlier ones: a forgotten group, and
+// checkReplacement guards against two mistakes in settings that replace earlier ones: a forgotten setting, and
 // another issuer.
 func (r *adminCmd) checkReplacement(cmd *cobra.Command, args server.AdminArgs) error {
 	var old server.AdminCompanyLogin
@@ -95,6 +96,14 @@ func (r *adminCmd) checkReplacement(cmd *cobra.Command, args server.AdminArgs) e
 	}
 	if old.Group != "" && !cmd.Flags().Changed("group") {
 		return cli.Usagef("so far, only the group %q got in: give --group again, or --group '' to let in all whom the provider knows", old.Group)
+	}
+	if old.On && old.Issuer == args.Issuer && old.ClientID == args.ClientID {
+		if old.HasSecret && args.ClientSecret == "" && !cmd.Flags().Changed("client-secret-file") {
+			return cli.Usagef("so far, the client had a secret: give --client-secret-file again, or --client-secret-file '' for a public client")
+		}
+		if issuer, err := url.Parse(old.Issuer); err == nil && old.Name != issuer.Hostname() && !cmd.Flags().Changed("name") {
+			return cli.Usagef("so far, the provider was named %q: give --name again, or --name '' to use the issuer's host", old.Name)
+		}
 	}
 	if old.Issuer != "" && old.Issuer != args.Issuer {
 		fmt.Fprintf(r.Stderr, "warning: the links to %s do not work at another issuer: people link their users again, or root does\n", cli.Escape(old.Issuer))
