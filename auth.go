@@ -321,10 +321,11 @@ type SetDisabled struct {
 	Disabled bool
 }
 
-// SetPolicy replaces the policy of the cluster. It needs root.
+// SetPolicy changes the settings of the cluster's policy that Change gives, in one step, and leaves the
+// others as they are. It needs root.
 //
 // Result: [CodeOK], [CodePermissionDenied], [CodeBadRequest].
-type SetPolicy struct{ Policy Policy }
+type SetPolicy struct{ Change PolicyChange }
 
 // AddInvite registers an invitation from [NewInvite]. It needs an administrator or root.
 //

@@ -125,6 +125,8 @@ func variableSize(v reflect.Value) (size int) {
 	switch v.Kind() {
 	case reflect.String:
 		size = v.Len()
+	case reflect.Pointer:
+		size = variableSize(v.Elem())
 	case reflect.Struct:
 		for i := range v.NumField() {
 			size += variableSize(v.Field(i))

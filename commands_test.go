@@ -42,7 +42,10 @@ func TestSizeOfCountsEveryString(t *testing.T) {
 			for f, inner := range field.Fields() {
 				visit(path+"."+f.Name, command, inner)
 			}
-		case reflect.Map, reflect.Pointer, reflect.Interface:
+		case reflect.Pointer:
+			field.Set(reflect.New(field.Type().Elem()))
+			visit(path, command, field.Elem())
+		case reflect.Map, reflect.Interface:
 			t.Errorf("%s: variableSize does not count a %v", path, field.Kind())
 		}
 	}

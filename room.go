@@ -117,14 +117,15 @@ type CreateRoom struct {
 	Settings RoomSettings
 }
 
-// SetRoom replaces the settings of a room. That needs a moderator, and a change of the retention an
-// owner. If only the topic differs, [RoomSettings.MaySetTopic] decides.
+// SetRoom changes the settings that Change gives, in one step, and leaves the others as they are. That
+// needs a moderator, and a change of the retention needs an owner. If only the topic changes,
+// [RoomSettings.MaySetTopic] decides.
 //
 // Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied], [CodeBadText].
 type SetRoom struct {
-	Name     string
-	By       string // as in CreateRoom
-	Settings RoomSettings
+	Name   string
+	By     string // as in CreateRoom
+	Change RoomChange
 }
 
 // DeleteRoom deletes a room and its messages.

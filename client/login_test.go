@@ -32,7 +32,7 @@ func TestLogsInAgain(t *testing.T) {
 		defer cancel()
 		for _, c := range []parley.Command{
 			parley.CreateUser{Name: "ann", Password: "ann's password"},
-			parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}},
+			parley.SetPolicy{Change: parley.Policy{Auth: parley.AuthRequired}.AsChange()},
 		} {
 			if r, err := parley.Do(ctx, g.Root(), parley.Request{Command: c}); err != nil || r.Code != parley.CodeOK {
 				t.Fatalf("%T: %+v, %v", c, r, err)

@@ -50,7 +50,7 @@ func TestEachAdministratorHasAQuotaOfLinks(t *testing.T) {
 func TestInvitationWithZeroHashAdmitsNobody(t *testing.T) {
 	l := newTestLog(t, start(t, Config{}))
 	root := &parley.Actor{Root: true}
-	l.do(parley.Request{As: root, Command: parley.SetPolicy{Policy: parley.Policy{Registration: parley.RegistrationInvite}}})
+	l.do(parley.Request{As: root, Command: parley.SetPolicy{Change: parley.Policy{Registration: parley.RegistrationInvite}.AsChange()}})
 	l.do(parley.Request{As: root, Command: parley.AddInvite{}})
 	if r := l.do(parley.Request{Command: parley.CreateUser{Name: "eve"}})[0]; r.Code != parley.CodeInviteNeeded {
 		t.Errorf("got %v", r.Code)

@@ -68,7 +68,7 @@ func (c *chat) addCommand(b *Batch) {
 		command = parley.SetRole{Room: "#ops", By: by, Role: parley.RoomMember}
 	case 3:
 		settings := parley.RoomSettings{Moderated: c.roll(3) == 1, RetentionMessages: uint32(c.roll(9)), RetentionDays: uint32(c.roll(3))}
-		command = parley.SetRoom{Name: "#ops", By: by, Settings: settings}
+		command = parley.SetRoom{Name: "#ops", By: by, Change: settings.AsChange()}
 	default:
 		c.addMessage(b)
 		return

@@ -239,7 +239,7 @@ func (c *clients) command() parley.Command {
 	case 6, 7:
 		return parley.CreateRoom{Name: c.name(), By: c.name(), Settings: settings}
 	case 8:
-		return parley.SetRoom{Name: c.name(), By: c.name(), Settings: settings}
+		return parley.SetRoom{Name: c.name(), By: c.name(), Change: settings.AsChange()}
 	case 9:
 		return parley.DeleteRoom{Name: c.name(), By: c.name()}
 	case 10, 11:
@@ -256,12 +256,12 @@ func (c *clients) command() parley.Command {
 	case 17:
 		return parley.RevokeInvite{ID: hash.ID()}
 	case 18:
-		return parley.SetPolicy{Policy: parley.Policy{
+		return parley.SetPolicy{Change: parley.Policy{
 			Auth:         parley.AuthMode(c.roll(9) / 7),
 			Registration: parley.RegistrationMode(c.roll(9) / 7),
 			Tokens:       uint32(c.number()),
 			Invites:      uint32(c.number()),
-		}}
+		}.AsChange()}
 	case 19:
 		return parley.DeleteUser{Name: c.name()}
 	case 20:

@@ -22,7 +22,7 @@ func (l *testLog) must(as *parley.Actor, c parley.Command) {
 // newCompanyLog returns a log with company login, and with the linked user ann.
 func newCompanyLog(t *testing.T, cfg Config) (l *testLog, root, ann *parley.Actor) {
 	l, root = newTestLog(t, start(t, cfg)), &parley.Actor{Root: true}
-	l.must(root, parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite, PushHosts: "ntfy.example.org"}})
+	l.must(root, parley.SetPolicy{Change: parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite, PushHosts: "ntfy.example.org"}.AsChange()})
 	l.must(root, parley.SetCompanyLogin{Provider: parley.CompanyProvider{Name: "Acme", Issuer: "https://id", ClientID: "c", ClientSecret: clientSecret}})
 	person := parley.CompanyPerson{Setup: l.f.CompanySettings().Setup, Subject: "1", Address: "ann@example.org"}
 	l.must(nil, parley.Vouch{Person: person, NewUser: "Ann"})

@@ -2,11 +2,11 @@ package fsm
 
 import "github.com/parley-chat/parley"
 
-// setPolicyCmd replaces the policy of the cluster.
+// setPolicyCmd changes some settings of the policy of the cluster.
 type setPolicyCmd struct{ parley.SetPolicy }
 
 func (c *setPolicyCmd) check(actor) reply {
-	switch p := c.Policy; {
+	switch p := c.Change.Apply(parley.Policy{}); {
 	case p.Auth > parley.AuthRequired || p.Registration > parley.RegistrationInvite || p.Tokens > maxTokens:
 		return reply{code: parley.CodeBadRequest, reason: reasonPolicy}
 	case !p.PushHosts.Valid():
@@ -18,10 +18,11 @@ func (c *setPolicyCmd) check(actor) reply {
 }
 
 func (c *setPolicyCmd) apply(st *state, _ origin) reply {
-	if st.company.settings.On() && !isClosed(c.Policy) {
+	policy := c.Change.Apply(st.policy)
+	if st.company.settings.On() && !isClosed(policy) {
 		return refusedCompanyPolicy
 	}
-	st.putPolicy(c.Policy)
+	st.putPolicy(policy)
 	return reply{}
 }
 

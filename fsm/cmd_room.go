@@ -47,6 +47,16 @@ func checkSettings(s *parley.RoomSettings) reply {
 	return reply{}
 }
 
+// checkRoomChange is checkSettings for the settings that a change gives.
+func checkRoomChange(c *parley.RoomChange) reply {
+	given := c.Apply(parley.RoomSettings{})
+	rep := checkSettings(&given)
+	if c.OnCall != nil {
+		c.OnCall = &given.OnCall // the string that it pointed to belongs to the caller, and must not change
+	}
+	return rep
+}
+
 var noOnCallUser = reply{code: parley.CodeNoSuchUser, reason: reasonNoOnCallUser}
 
 // refuseOnCall says why somebody who is no member of a room cannot be on call.
@@ -126,13 +136,13 @@ func (c *createRoomCmd) apply(st *state, from origin) reply {
 	return reply{reason: reasonEvent, value: from.pos}
 }
 
-// setRoomCmd replaces the settings of a room. It needs a moderator, unless a member may set the
+// setRoomCmd changes some settings of a room. It needs a moderator, unless a member may set the
 // topic and changes nothing else. A change of the retention needs an owner, because it can delete
 // everybody's messages.
 type setRoomCmd struct{ parley.SetRoom }
 
 func (c *setRoomCmd) check(as actor) reply {
-	return cmp.Or(foldRoomName(&c.Name), checkSettings(&c.Settings), foldIssuer(&c.By, as))
+	return cmp.Or(foldRoomName(&c.Name), checkRoomChange(&c.Change), foldIssuer(&c.By, as))
 }
 
 func (c *setRoomCmd) apply(st *state, from origin) reply {
@@ -140,13 +150,15 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 	if r == nil {
 		return reply{code: parley.CodeNoSuchUser}
 	}
-	onCall := c.Settings.OnCall
-	c.Settings = st.displayed(c.Settings)
+	settings, onCall := c.Change.Apply(r.settings), r.onCall
+	if c.Change.OnCall != nil {
+		settings, onCall = st.displayed(settings), *c.Change.OnCall
+	}
 	role := r.issuerRole(from.as, c.By)
-	retentionChanges := c.Settings.RetentionMessages != r.settings.RetentionMessages ||
-		c.Settings.RetentionDays != r.settings.RetentionDays
+	retentionChanges := settings.RetentionMessages != r.settings.RetentionMessages ||
+		settings.RetentionDays != r.settings.RetentionDays
 	switch {
-	case isPlainMember(role) && !sameButForTopic(c.Settings, r.settings):
+	case isPlainMember(role) && !sameButForTopic(settings, r.settings):
 		return reply{code: parley.CodePermissionDenied, reason: reasonOnlyTopic}
 	case !r.settings.MayManage(role):
 		return refuseManaging(role)
@@ -157,14 +169,14 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 	case onCall != "" && r.members[onCall].role < parley.RoomMember:
 		return st.refuseOnCall(onCall)
 	}
-	if c.Settings == r.settings {
+	if settings == r.settings {
 		return reply{}
 	}
 	e := st.roomEvent(parley.EventSettings, c.Name, from.as, c.By)
-	e.Settings = c.Settings
-	e.TopicChanged = c.Settings.Topic != r.settings.Topic
+	e.Settings = settings
+	e.TopicChanged = settings.Topic != r.settings.Topic
 	st.tellMembers(c.Name, "", e)
-	r.settings, r.onCall = c.Settings, onCall
+	r.settings, r.onCall = settings, onCall
 	st.putRoom(c.Name, r)
 	st.announceUrgentIn(c.Name, "")
 	if retentionChanges {

@@ -158,15 +158,15 @@ func (s *script) line(line string) string {
 	case "system": // arguments: FROM TO TEXT
 		r.Command = parley.Send{From: w[1], To: w[2], Body: strings.Join(w[3:], " "), Attributes: "system=true\nvia=ntfy\n"}
 	case "pushhosts":
-		r.Command = parley.SetPolicy{Policy: parley.Policy{PushHosts: parley.PushHosts(w[1])}}
+		r.Command = parley.SetPolicy{Change: parley.Policy{PushHosts: parley.PushHosts(w[1])}.AsChange()}
 	case "file":
 		return s.file(r, w)
 	case "download":
 		return s.download(w)
 	case "filepolicy": // arguments: the byte limits for one file, for one user, and for the cluster
-		r.Command = parley.SetPolicy{Policy: parley.Policy{
+		r.Command = parley.SetPolicy{Change: parley.Policy{
 			FileSize: int64(s.num(w[1])), FilesPerUser: int64(s.num(w[2])), Files: int64(s.num(w[3])),
-		}}
+		}.AsChange()}
 	case "setprofile": // arguments: USER KEY VALUE
 		r.Command = parley.SetProfile{User: w[1], Item: w[2], Value: w[3]}
 	case "mark":
@@ -178,7 +178,7 @@ func (s *script) line(line string) string {
 	case "room": // arguments: BY #ROOM MODE RETENTION_MESSAGES[/DAYS] TOPIC
 		r.Command = parley.CreateRoom{By: w[1], Name: w[2], Settings: s.settings(w[3:])}
 	case "setroom":
-		r.Command = parley.SetRoom{By: w[1], Name: w[2], Settings: s.settings(w[3:])}
+		r.Command = parley.SetRoom{By: w[1], Name: w[2], Change: s.settings(w[3:]).AsChange()}
 	case "unroom":
 		r.Command = parley.DeleteRoom{By: w[1], Name: w[2]}
 	case "role": // arguments: BY #ROOM USER ROLE

@@ -235,6 +235,11 @@ func (g generator) fill(v reflect.Value) {
 		v.SetInt(number)
 	case v.CanUint():
 		v.SetUint(uint64(number))
+	case v.Kind() == reflect.Pointer:
+		if g.IntN(2) == 0 {
+			v.Set(reflect.New(v.Type().Elem()))
+			g.fill(v.Elem())
+		}
 	case v.Kind() == reflect.Struct:
 		for i := range v.NumField() {
 			g.fill(v.Field(i))

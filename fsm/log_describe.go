@@ -75,7 +75,7 @@ func describeFields(v reflect.Value) string {
 		case value.Kind() == reflect.Struct && field.Type != reflect.TypeFor[time.Time]():
 			b.WriteString(describeFields(value))
 		default:
-			fmt.Fprintf(&b, " %s=%s", field.Name, describeValue(value))
+			fmt.Fprintf(&b, " %s=%s", field.Name, describeValue(reflect.Indirect(value)))
 		}
 	}
 	return b.String()

@@ -51,7 +51,7 @@ func everyOp() *Batch {
 		{Command: parley.DeleteUser{Name: "bob"}},
 		in(sessionID(3, 1), 301, 299, parley.CreateUser{Name: "a,b"}), // refused
 		{Command: parley.CreateRoom{Name: "#Ops", By: "Ann", Settings: parley.RoomSettings{Topic: "disks", InviteOnly: true, RetentionMessages: 300}}},
-		{Command: parley.SetRoom{Name: "#ops", By: "ann"}},
+		{Command: parley.SetRoom{Name: "#ops", By: "ann", Change: parley.RoomChange{Hidden: new(false), OnCall: new("Bob")}}},
 		{Command: parley.DeleteRoom{Name: "#ops", By: "ann"}},
 		{Command: parley.SetRole{Room: "#ops", By: "ann", User: "Bob", Role: parley.RoomInvited}},
 		{Command: parley.Ack{User: "bob", UpTo: 1 << 16, Rooms: true}},
@@ -75,7 +75,7 @@ func everyOp() *Batch {
 		in(sessionID(3, 1), 302, 301, parley.StorePassword{User: "ann", Verifier: "$argon2id$", Was: 300, Rehash: true}),
 		{As: ann, Command: parley.AddToken{User: "ann", Token: parley.Token{Hash: hash, Scope: parley.ScopeRead, Label: "pager", Expires: later}}},
 		{As: ann, Command: parley.RevokeToken{User: "ann", ID: hash.ID()}},
-		{As: admin, Command: parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite, Tokens: 3, Invites: 300}}},
+		{As: admin, Command: parley.SetPolicy{Change: parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite, Tokens: 3, Invites: 300}.AsChange()}},
 		{As: admin, Command: parley.AddInvite{Hash: hash, Uses: 2, Lifetime: time.Hour}},
 		{As: admin, Command: parley.SetAdministrator{User: "Ann", Administrator: true}},
 		{As: admin, Command: parley.EnableBrowserPush{}},
@@ -216,7 +216,7 @@ func TestBatchAnswers(t *testing.T) {
 		{parley.Request{Command: parley.StorePassword{User: "ann"}}, parley.CodeBadRequest},
 		{parley.Request{Command: parley.AddToken{User: "ann", Token: parley.Token{Label: long}}}, parley.CodeBadRequest},
 		{parley.Request{Command: parley.AddToken{User: "ann", Token: parley.Token{Scope: 9}}}, parley.CodeBadRequest},
-		{parley.Request{Command: parley.SetPolicy{Policy: parley.Policy{Auth: 9}}}, parley.CodeBadRequest},
+		{parley.Request{Command: parley.SetPolicy{Change: parley.Policy{Auth: 9}.AsChange()}}, parley.CodeBadRequest},
 		{parley.Request{As: &parley.Actor{User: "a,b", Incarnation: 1}, Command: parley.DeleteUser{Name: "ann"}}, parley.CodeUnauthenticated},
 		{parley.Request{As: &parley.Actor{User: "ann"}, Command: parley.DeleteUser{Name: "ann"}}, parley.CodeUnauthenticated},
 	} {

@@ -60,10 +60,10 @@ func (s *script) account(w []string) parley.Command {
 	case "disable", "enable": // argument: USER
 		return parley.SetDisabled{User: w[1], Disabled: w[0] == "disable"}
 	case "policy": // arguments: AUTH REGISTRATION TOKENS INVITES
-		return parley.SetPolicy{Policy: parley.Policy{
+		return parley.SetPolicy{Change: parley.Policy{
 			Auth: parley.AuthMode(s.num(w[1])), Registration: parley.RegistrationMode(s.num(w[2])),
 			Tokens: uint32(s.num(w[3])), Invites: uint32(s.num(w[4])),
-		}}
+		}.AsChange()}
 	case "invite": // arguments: HASH USES LIFETIME [administrator]
 		return parley.AddInvite{Hash: hash(w[1]), Uses: uint32(s.num(w[2])), Lifetime: duration(w[3]), Administrator: len(w) > 4}
 	case "promote", "demote": // argument: USER
@@ -163,7 +163,7 @@ func TestRevisionChanges(t *testing.T) {
 		{As: admin, Command: parley.RevokeToken{User: "ann"}},
 		{As: admin, Command: parley.SetDisabled{User: "ann", Disabled: true}},
 		{As: admin, Command: parley.SetDisabled{User: "ann"}},
-		{As: admin, Command: parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}}},
+		{As: admin, Command: parley.SetPolicy{Change: parley.Policy{Auth: parley.AuthRequired}.AsChange()}},
 		{As: admin, Command: parley.DeleteUser{Name: "ann"}},
 	} {
 		before := f.Revision()

@@ -43,10 +43,9 @@ func (s *script) urgent(r parley.Request, w []string) (output string, ok bool) {
 		d, _ := s.f.Device(w[1], parley.ItemDevice+"1")
 		b.AddProgress(NotificationProgress{Devices: []DeviceReport{{User: w[1], Device: d.Item, Problem: "404 Not Found"}}})
 	case "paging": // arguments: BY #ROOM ON_CALL SECONDS|never; the other settings stay
-		settings := s.f.showRoom(parley.ShowRoom{Name: w[2]}).Room.Settings
 		seconds, _ := strconv.Atoi(w[4])
-		settings.OnCall, settings.EscalateAfter, settings.NoEscalation = w[3], uint32(seconds), w[4] == "never"
-		r.Command = parley.SetRoom{By: w[1], Name: w[2], Settings: settings}
+		change := parley.RoomChange{OnCall: &w[3], EscalateAfter: new(uint32(seconds)), NoEscalation: new(w[4] == "never")}
+		r.Command = parley.SetRoom{By: w[1], Name: w[2], Change: change}
 		if answer, answered := b.Add(r); answered {
 			return "without the log: " + s.result(answer), true
 		}

@@ -34,7 +34,7 @@ func TestLoginOfPreviousUser(t *testing.T) {
 			t.Fatalf("%+v", r)
 		}
 	}
-	do(there.Root(), parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}})
+	do(there.Root(), parley.SetPolicy{Change: parley.Policy{Auth: parley.AuthRequired}.AsChange()})
 	login := func(g *auth.Authorizer) parley.Service {
 		t.Helper()
 		svc, _, err := g.Login(ctx, parley.Credentials{User: "ann", Password: password})

@@ -60,7 +60,7 @@ func TestOpenedClusterStaysOpen(t *testing.T) {
 	if !isClosed(n.Policy()) {
 		t.Fatalf("the policy of a new cluster is %+v", n.Policy())
 	}
-	must(t, auth.New(auth.Config{Cluster: n}).Root(), parley.SetPolicy{})
+	must(t, auth.New(auth.Config{Cluster: n}).Root(), parley.SetPolicy{Change: parley.Policy{}.AsChange()})
 	// This is what a new leader proposes if it has not yet applied its log.
 	if err := n.proposer.admin(deadline(t, patience), (*fsm.Batch).AddStartClosed); err != nil {
 		t.Fatal(err)

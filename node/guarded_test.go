@@ -181,7 +181,7 @@ func (d *dice) command() parley.Command {
 	case 9:
 		return parley.RevokeToken{User: d.text(), ID: parley.TokenID(d.number())}
 	case 10:
-		return parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthMode(d.number()), Tokens: uint32(d.number())}}
+		return parley.SetPolicy{Change: parley.Policy{Auth: parley.AuthMode(d.number()), Tokens: uint32(d.number())}.AsChange()}
 	case 11:
 		return parley.AddInvite{Uses: uint32(d.number()), Lifetime: time.Duration(d.number())}
 	case 12:
@@ -193,7 +193,7 @@ func (d *dice) command() parley.Command {
 	case 15:
 		return parley.CreateRoom{Name: d.text(), By: d.text(), Settings: settings}
 	case 16:
-		return parley.SetRoom{Name: d.text(), By: d.text(), Settings: settings}
+		return parley.SetRoom{Name: d.text(), By: d.text(), Change: settings.AsChange()}
 	case 17:
 		return parley.DeleteRoom{Name: d.text(), By: d.text()}
 	case 18:
@@ -382,7 +382,7 @@ func FuzzGuarded(f *testing.F) {
 func (g *fullStack) play(t *testing.T, in []byte) {
 	d := &dice{b: in[:min(len(in), 400)], g: g}
 	policy := parley.Policy{Auth: pick(d, parley.AuthOpen, parley.AuthOpen, parley.AuthRequired), Registration: pick(d, parley.RegistrationOpen, parley.RegistrationInvite)}
-	must(t, g.guard.Root(), parley.SetPolicy{Policy: policy})
+	must(t, g.guard.Root(), parley.SetPolicy{Change: policy.AsChange()})
 	switch protocol := d.roll(3); protocol {
 	case 2:
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)

@@ -280,7 +280,7 @@ func TestStatusWarns(t *testing.T) {
 	}
 	setPolicy := func(mode parley.AuthMode, registration parley.RegistrationMode) {
 		t.Helper()
-		must(t, auth.New(auth.Config{Cluster: leader}).Root(), parley.SetPolicy{Policy: parley.Policy{Auth: mode, Registration: registration}})
+		must(t, auth.New(auth.Config{Cluster: leader}).Root(), parley.SetPolicy{Change: parley.Policy{Auth: mode, Registration: registration}.AsChange()})
 	}
 	check([]string{leader.cfg.Name}, "n2: its certificate expires soon", "n2: the disk needs", "everybody who reaches n2 can join the chat: ", "the nodes run different binaries (v1 on n1 and n3, v2 on n2): ")
 	setPolicy(parley.AuthRequired, parley.RegistrationOpen)

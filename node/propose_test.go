@@ -97,7 +97,7 @@ func TestQueueCountsBytes(t *testing.T) {
 		parley.CreateUser{Name: long}, parley.DeleteUser{Name: long}, parley.Ack{User: long},
 		parley.Send{From: long}, parley.Send{To: long}, parley.Send{Body: long}, parley.Send{Attributes: parley.Attributes(long)},
 		parley.SetProfile{Item: long}, parley.SetProfile{Value: long}, parley.Mark{User: long}, parley.Mark{Conversation: long}, parley.AddToken{Token: parley.Token{Room: long}},
-		parley.CreateRoom{Name: long}, parley.SetRoom{Settings: parley.RoomSettings{Topic: long}}, parley.DeleteRoom{By: long}, parley.SetRole{User: long},
+		parley.CreateRoom{Name: long}, parley.SetRoom{Change: parley.RoomChange{Topic: new(long)}}, parley.DeleteRoom{By: long}, parley.SetRole{User: long},
 		parley.RevokeToken{Room: long}, parley.AddToken{Token: parley.Token{Creator: long}},
 	} {
 		if sizeOf(c) < len(long) {

@@ -74,6 +74,7 @@ func Run(t *testing.T, newService func(t *testing.T) parley.Service) {
 			"Status":              checkStatus,
 			"Rooms":               checkRooms,
 			"Profile":             checkProfile,
+			"RoomChange":          checkRoomChange,
 			"WatchOnCall":         checkWatchOnCall,
 			"NoReports":           checkNoReports,
 			"Removed":             checkRemoved,

@@ -67,7 +67,7 @@ func (s *suite) roomOf(suffix, owner string, members ...string) string {
 
 func (s *suite) setTopic(room, by, topic string) {
 	s.Helper()
-	s.ok(parley.SetRoom{Name: room, By: by, Settings: parley.RoomSettings{Topic: topic}})
+	s.ok(parley.SetRoom{Name: room, By: by, Change: parley.RoomChange{Topic: new(topic)}})
 }
 
 // checkWatchEvents: changes arrive in order with the messages, name their author, and reach only the
@@ -185,7 +185,7 @@ func checkWatchTyping(s *suite) {
 	ann, _ := s.create("Ann")
 	bob, _ := s.create("Bob")
 	room := s.roomOf("Room", ann, bob)
-	s.ok(parley.SetRoom{Name: room, By: ann, Settings: parley.RoomSettings{Moderated: true}})
+	s.ok(parley.SetRoom{Name: room, By: ann, Change: parley.RoomChange{Moderated: new(true)}})
 	owner, member := s.watchEvents(ann), s.watchEvents(bob)
 	s.get(parley.Presence{Conversation: room, By: bob, Typing: true})
 	s.get(parley.Presence{Conversation: bob, By: ann})

@@ -65,7 +65,6 @@ var rightsCodes = map[string][]parley.Code{
 // rightsCell is a room in which the user by does something about another user.
 type rightsCell struct {
 	room, by, other string
-	settings        parley.RoomSettings
 	said            parley.MessageID // by the other user, if that is a member
 }
 
@@ -76,8 +75,7 @@ func setRole(role parley.RoomRole) func(rightsCell) any {
 
 // setTopic changes the topic and no other setting.
 func setTopic(c rightsCell) any {
-	c.settings.Topic = "new"
-	return parley.SetRoom{Name: c.room, By: c.by, Settings: c.settings}
+	return parley.SetRoom{Name: c.room, By: c.by, Change: parley.RoomChange{Topic: new("new")}}
 }
 
 var managedByMembers = parley.RoomSettings{InviteOnly: true, Hidden: true, MembersManage: true}
@@ -120,10 +118,10 @@ var rightsRows = map[string]struct {
 	}},
 	"unban a user": {other: parley.RoomBanned, do: setRole(parley.RoomNobody)},
 	"change the settings": {do: func(c rightsCell) any {
-		return parley.SetRoom{Name: c.room, By: c.by, Settings: parley.RoomSettings{Topic: "new", MembersManage: true}}
+		return parley.SetRoom{Name: c.room, By: c.by, Change: parley.RoomChange{Topic: new("new"), MembersManage: new(true)}}
 	}},
 	"change how much is kept": {do: func(c rightsCell) any {
-		return parley.SetRoom{Name: c.room, By: c.by, Settings: parley.RoomSettings{RetentionMessages: 5}}
+		return parley.SetRoom{Name: c.room, By: c.by, Change: parley.RoomChange{RetentionMessages: new(uint32(5))}}
 	}},
 	"delete the room":            {do: func(c rightsCell) any { return parley.DeleteRoom{Name: c.room, By: c.by} }},
 	"make a member a speaker":    {other: parley.RoomMember, do: setRole(parley.RoomSpeaker)},
@@ -166,14 +164,14 @@ func RunRoomRights(t *testing.T, anonymous, admin parley.Service) {
 				if want == "-" {
 					continue
 				}
-				c := rightsCell{room: fmt.Sprint("#", s.name(columns[i])), by: by, other: other, settings: row.settings}
+				c := rightsCell{room: fmt.Sprint("#", s.name(columns[i])), by: by, other: other}
 				s.ok(parley.CreateRoom{Name: c.room, By: founder})
 				s.giveRole(c.room, founder, by, roles[columns[i]])
 				s.giveRole(c.room, founder, other, row.other)
 				if row.other >= parley.RoomMember {
 					c.said = s.ok(parley.Send{From: other, To: c.room, Body: "x"}).Message
 				}
-				s.ok(parley.SetRoom{Name: c.room, By: founder, Settings: row.settings})
+				s.ok(parley.SetRoom{Name: c.room, By: founder, Change: row.settings.AsChange()})
 				as := s
 				if columns[i] == "administrator" {
 					as = newSuite(t, admin)

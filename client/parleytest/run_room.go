@@ -80,14 +80,14 @@ func checkRooms(s *suite) {
 	if got := s.get(parley.Rooms{Pattern: "^" + room + "$", Summaries: true}).Rooms; !slices.Contains(got, summary) {
 		s.Errorf("summaries: %+v", got)
 	}
-	s.ok(parley.SetRoom{Name: room, By: ann, Settings: parley.RoomSettings{Hidden: true}})
+	s.ok(parley.SetRoom{Name: room, By: ann, Change: parley.RoomChange{Hidden: new(true)}})
 	for by, want := range map[string]int{ann: 1, bob: 0, cy: 0, "": 0} { // bob is banned
 		if got := s.get(parley.Rooms{Pattern: "^" + room + "$", By: by}).Names; len(got) != want {
 			s.Errorf("%q sees the hidden rooms %q", by, got)
 		}
 	}
 	s.ok(parley.SetRole{Room: room, By: ann, Role: parley.RoomMember}) // an owner who joins again stays the owner
-	s.ok(parley.SetRoom{Name: room, By: ann})
+	s.ok(parley.SetRoom{Name: room, By: ann, Change: parley.RoomChange{Hidden: new(false)}})
 	s.ok(parley.SetRole{Room: room, By: ann, Role: parley.RoomNobody})
 	s.ok(parley.SetRole{Room: room, By: cy, Role: parley.RoomMember}) // the first one in an empty room is its owner
 	s.ok(parley.SetRole{Room: room, By: ann, Role: parley.RoomMember})
@@ -123,7 +123,7 @@ func checkRemoved(s *suite) {
 			}
 		}
 	}
-	s.ok(parley.SetRoom{Name: room, By: ann, Settings: parley.RoomSettings{Hidden: true}})
+	s.ok(parley.SetRoom{Name: room, By: ann, Change: parley.RoomChange{Hidden: new(true)}})
 	for _, by := range []string{ann, bob} {
 		s.ok(parley.SetRole{Room: room, By: ann, User: bob, Role: parley.RoomInvited})
 		s.ok(parley.SetRole{Room: room, By: bob, Role: parley.RoomMember})
@@ -149,5 +149,27 @@ func (w *watcher) wants(to, body string) {
 		w.s.Fatalf("the watch ended: %v", err)
 	case <-w.s.ctx.Done():
 		w.s.Fatalf("%q in %q is not shown", body, to)
+	}
+}
+
+// checkRoomChange checks that SetRoom sets and clears the settings that it gives, and keeps the others.
+func checkRoomChange(s *suite) {
+	ann, _ := s.create("Ann")
+	room := s.roomOf("Room", ann)
+	onCall := ann
+	for _, change := range []parley.RoomChange{
+		{Topic: new("disks"), Hidden: new(true), InviteOnly: new(true), Moderated: new(true), RetentionDays: new(uint32(7))},
+		{OnCall: &onCall},
+		{Topic: new(""), Moderated: new(false), RetentionDays: new(uint32(0))},
+		{},
+	} {
+		s.ok(parley.SetRoom{Name: room, By: ann, Change: change})
+	}
+	want := parley.RoomSettings{Hidden: true, InviteOnly: true, OnCall: ann}
+	if got := s.get(parley.ShowRoom{Name: room, By: ann}).Room.Settings; got != want {
+		s.Errorf("the settings are %+v, want %+v", got, want)
+	}
+	if onCall != ann {
+		s.Errorf("SetRoom has changed the caller's variable from %q to %q", ann, onCall)
 	}
 }

@@ -10,12 +10,13 @@ func checkWatchOnCall(s *suite) {
 	ann, _ := s.create("ann")
 	bob, _ := s.create("bob")
 	room := s.roomOf("room", ann)
-	onCall := parley.SetRoom{Name: room, By: ann, Settings: parley.RoomSettings{OnCall: bob, EscalateAfter: 60}}
+	want := parley.RoomSettings{OnCall: bob, EscalateAfter: 60}
+	onCall := parley.SetRoom{Name: room, By: ann, Change: want.AsChange()}
 	s.want(parley.CodePermissionDenied, onCall)
 	s.ok(parley.SetRole{Room: room, By: bob, Role: parley.RoomMember})
 	s.ok(onCall)
-	if got := s.get(parley.ShowRoom{Name: room, By: ann}).Room.Settings; got != onCall.Settings {
-		s.Errorf("the settings are %+v, want %+v", got, onCall.Settings)
+	if got := s.get(parley.ShowRoom{Name: room, By: ann}).Room.Settings; got != want {
+		s.Errorf("the settings are %+v, want %+v", got, want)
 	}
 
 	live := s.watchEvents(ann)

@@ -270,7 +270,7 @@ func TestAnonymousClientsCannotFloodTheProvider(t *testing.T) {
 
 func TestCompanyLoginNeedsAClosedCluster(t *testing.T) {
 	s := newCompanyStage(t)
-	open := parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}}
+	open := parley.SetPolicy{Change: parley.Policy{Auth: parley.AuthRequired}.AsChange()}
 	s.wantRefused(s.root, open, parley.ReasonBadPolicy)
 	provider := s.fake.CompanySettings().Provider
 	s.must(s.root, parley.SetCompanyLogin{})

@@ -169,7 +169,7 @@ func TestLoginEnds(t *testing.T) {
 			s.must(s.as["adm"], parley.CreateUser{Name: "ann", Password: annsPassword})
 		}},
 		"auth required": {"any", func(s *stage) {
-			s.must(s.as["adm"], parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}})
+			s.must(s.as["adm"], parley.SetPolicy{Change: parley.Policy{Auth: parley.AuthRequired}.AsChange()})
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -251,7 +251,7 @@ func call(ctx context.Context, c parleyv1.ChatServiceClient, method string) (err
 	case "DeleteRoom":
 		_, err = c.DeleteRoom(ctx, &parleyv1.DeleteRoomRequest{Name: "#room"})
 	case "SetRole":
-		_, err = c.SetRole(ctx, &parleyv1.SetRoleRequest{Room: "#room", Role: parleyv1.RoomRole_ROOM_ROLE_MEMBER})
+		_, err = c.SetRole(ctx, &parleyv1.SetRoleRequest{Room: "#room", Role: parleyv1.RoomRole_ROOM_ROLE_MEMBER.Enum()})
 	case "ListRooms":
 		_, err = c.ListRooms(ctx, &parleyv1.ListRoomsRequest{})
 	case "GetRoom":
@@ -259,7 +259,7 @@ func call(ctx context.Context, c parleyv1.ChatServiceClient, method string) (err
 	case "History":
 		_, err = c.History(ctx, &parleyv1.HistoryRequest{Conversation: "#room", By: "ann"})
 	case "SetProfile":
-		_, err = c.SetProfile(ctx, &parleyv1.SetProfileRequest{User: "ann", Key: "muted:bob", Value: "yes"})
+		_, err = c.SetProfile(ctx, &parleyv1.SetProfileRequest{User: "ann", Key: "muted:bob", Value: new("yes")})
 	case "TestDevice":
 		_, err = c.TestDevice(ctx, &parleyv1.TestDeviceRequest{User: "ann", DeviceId: "phone"})
 		if strings.Contains(status.Convert(err).Message(), "no such device") { // the caller has the right
@@ -302,7 +302,7 @@ func call(ctx context.Context, c parleyv1.ChatServiceClient, method string) (err
 	case "ListAccounts":
 		_, err = c.ListAccounts(ctx, &parleyv1.ListAccountsRequest{})
 	case "SetDisabled":
-		_, err = c.SetDisabled(ctx, &parleyv1.SetDisabledRequest{User: "ann", Disabled: true})
+		_, err = c.SetDisabled(ctx, &parleyv1.SetDisabledRequest{User: "ann", Disabled: new(true)})
 	case "EnableBrowserPush":
 		_, err = c.EnableBrowserPush(ctx, &parleyv1.EnableBrowserPushRequest{})
 	case "CreateResetLink":

@@ -483,7 +483,7 @@ func newStage(t *testing.T, policy parley.Policy, about string) *stage {
 	}
 	later := time.Now().Add(time.Hour)
 	fake.Clock = func() time.Time { return later }
-	s.must(admin, parley.SetPolicy{Policy: policy})
+	s.must(admin, parley.SetPolicy{Change: policy.AsChange()})
 	return s
 }
 

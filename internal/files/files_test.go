@@ -116,7 +116,7 @@ func TestDamageIsRepaired(t *testing.T) {
 func TestFailedUploadLeavesNothing(t *testing.T) {
 	inWorld(t, 3, func(w *world) {
 		a, b, c := w.servers[0], w.servers[1], w.servers[2]
-		w.do(parley.SetPolicy{Policy: parley.Policy{FileSize: 2 * partSize}})
+		w.do(parley.SetPolicy{Change: parley.Policy{FileSize: 2 * partSize}.AsChange()})
 		w.catchUp(a)
 		cut := ofAnn(partSize + 1)
 		cut.Body = io.MultiReader(cut.Body, iotest.ErrReader(io.ErrUnexpectedEOF))
@@ -141,7 +141,7 @@ func TestUnattachedUploadsHaveQuotas(t *testing.T) {
 	t.Parallel()
 	inWorld(t, 1, func(w *world) {
 		a := w.servers[0]
-		w.do(parley.SetPolicy{Policy: parley.Policy{Files: 1e9}})
+		w.do(parley.SetPolicy{Change: parley.Policy{Files: 1e9}.AsChange()})
 		upload := func(by, address string) error {
 			_, err := w.try(a, parley.Upload{By: by, Address: address, Body: strings.NewReader("x")})
 			w.trace = nil
@@ -192,7 +192,7 @@ func TestFilesOfDeletedMessagesLeaveSpaceForOthers(t *testing.T) {
 		w.refused(upload("there"), parley.CodeMailboxFull, "message is deleted")
 		w.must(upload("here"))
 
-		w.do(parley.SetPolicy{Policy: parley.Policy{Files: 2 << 30}}) // the disk is planned for this
+		w.do(parley.SetPolicy{Change: parley.Policy{Files: 2 << 30}.AsChange()}) // the disk is planned for this
 		w.catchUp(a)
 		w.reconcile(a)
 		w.refused(upload("here"), parley.CodeMailboxFull, "too many uploads")

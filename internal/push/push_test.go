@@ -72,7 +72,7 @@ func TestWhichMessagesNotify(t *testing.T) {
 			w.do("", parley.CreateUser{Name: "Dee"})
 			w.subscribe("Dee", "push.test") // anybody can do this for a user without a password
 			w.send("Ann", "dee", "hi")
-			w.do("admin", parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired, PushHosts: "push.test"}})
+			w.do("admin", parley.SetPolicy{Change: parley.Policy{Auth: parley.AuthRequired, PushHosts: "push.test"}.AsChange()})
 		}},
 		"host barred": {act: func(w *world) { w.send("Ann", "bob", "hi"); w.policy("other.test", true) }},
 		"while off":   {act: func(w *world) { w.policy("", true); w.send("Ann", "bob", "hi"); w.policy("push.test", true) }},

@@ -305,12 +305,12 @@ func (s *schedule) changeRoom(user, room string) {
 	case n < 12:
 		s.do(s.login(user), parley.SetRole{Room: room, By: user, Role: parley.RoomMember})
 	case n < 19:
-		s.do(admin, parley.SetRoom{Name: room, Settings: parley.RoomSettings{
+		s.do(admin, parley.SetRoom{Name: room, Change: parley.RoomSettings{
 			OnCall:            pick(s, "", user),
 			EscalateAfter:     pick[uint32](s, 0, 30),
 			NoEscalation:      s.rand.IntN(5) == 0,
 			RetentionMessages: pick[uint32](s, 0, 1, 3),
-		}})
+		}.AsChange()})
 	default:
 		for _, h := range s.hooks {
 			for _, p := range s.pages {
@@ -414,7 +414,7 @@ func (s *schedule) setStatus(user string, status int) int {
 }
 
 func (s *schedule) setPushHosts(hosts parley.PushHosts) {
-	s.do(admin, parley.SetPolicy{Policy: parley.Policy{PushHosts: hosts}})
+	s.do(admin, parley.SetPolicy{Change: parley.Policy{PushHosts: hosts}.AsChange()})
 }
 
 func (s *schedule) setDiskFull(full bool) {

@@ -41,7 +41,7 @@ func TestUrgentNotifiesAndReportsAtOnce(t *testing.T) {
 
 func TestUrgentEscalatesBetweenReminders(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.do("Ann", parley.SetRoom{Name: "#ops", By: "ann", Settings: parley.RoomSettings{OnCall: "bob", EscalateAfter: 20}})
+		w.do("Ann", parley.SetRoom{Name: "#ops", By: "ann", Change: parley.RoomChange{OnCall: new("bob"), EscalateAfter: new(uint32(20))}})
 		w.set("Bob", "muted:#Ops", "yes")
 		w.send("Ann", "#ops", "down", urgent)
 		w.want(19, "Bob < Urgent: Ann in #Ops: down")

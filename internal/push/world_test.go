@@ -122,7 +122,7 @@ func (w *world) do(user string, c parley.Command) parley.Result {
 }
 
 func (w *world) policy(hosts parley.PushHosts, text bool) {
-	w.do("admin", parley.SetPolicy{Policy: parley.Policy{PushHosts: hosts, PushText: text}})
+	w.do("admin", parley.SetPolicy{Change: parley.Policy{PushHosts: hosts, PushText: text}.AsChange()})
 }
 
 func (w *world) join(users ...string) {

@@ -313,19 +313,20 @@ func (v *server) runForUsers(ctx context.Context, commands []parley.Command) err
 
 // policy changes one setting of the policy, if a.Key names one, and returns all of them.
 func (v *server) policy(ctx context.Context, a AdminArgs) (any, error) {
+	if a.Key != "" {
+		change, err := parsePolicyChange(a.Key, a.Value)
+		if err != nil {
+			return nil, err
+		}
+		if _, err := do(ctx, v.adminSession, parley.SetPolicy{Change: change}); err != nil {
+			return nil, err
+		}
+	}
 	r, err := v.ask(ctx, parley.GetPolicy{})
 	if err != nil {
 		return nil, err
 	}
-	p := *r.Policy
-	if a.Key != "" {
-		if err := setPolicy(&p, a.Key, a.Value); err != nil {
-			return nil, err
-		}
-		if _, err := do(ctx, v.adminSession, parley.SetPolicy{Policy: p}); err != nil {
-			return nil, err
-		}
-	}
+	p := r.Policy
 	return AdminPolicy{
 		Auth:            p.Auth.String(),
 		Registration:    p.Registration.String(),
@@ -344,51 +345,52 @@ func (v *server) policy(ctx context.Context, a AdminArgs) (any, error) {
 // maxFileLimit is the largest value of the policy's file limits: 1 PiB.
 const maxFileLimit = 1 << 50
 
-// setPolicy parses value and stores it in the setting of p that key names.
-func setPolicy(p *parley.Policy, key, value string) error {
-	fileLimits := map[string]*int64{"file-size": &p.FileSize, "files-per-user": &p.FilesPerUser, "files": &p.Files}
+// parsePolicyChange returns the change that sets only the setting that key names.
+func parsePolicyChange(key, value string) (parley.PolicyChange, error) {
+	var change parley.PolicyChange
+	fileLimits := map[string]**int64{"file-size": &change.FileSize, "files-per-user": &change.FilesPerUser, "files": &change.Files}
 	if limit := fileLimits[key]; limit != nil {
 		bytes, err := humanize.ParseBytes(value)
 		if err != nil || bytes > maxFileLimit {
-			return parley.Errorf(parley.CodeBadRequest,
+			return change, parley.Errorf(parley.CodeBadRequest,
 				"%.20q is no size for %s: use one such as 25MB or 20GiB, or 0 for no files", value, key).WithReason(parley.ReasonBadPolicy)
 		}
-		*limit = cmp.Or(int64(bytes), parley.NoFiles)
-		return nil
+		*limit = new(cmp.Or(int64(bytes), parley.NoFiles))
+		return change, nil
 	}
 	if key == "stale-reads" {
 		age, err := parseStaleAge(value)
-		p.StaleAge = age
-		return err
+		change.StaleAge = new(age)
+		return change, err
 	}
 	number, err := strconv.ParseUint(value, 10, 32)
 	isNumber := err == nil && number > 0
 	switch {
 	case key == "auth" && value == parley.AuthOpen.String():
-		p.Auth = parley.AuthOpen
+		change.Auth = new(parley.AuthOpen)
 	case key == "auth" && value == parley.AuthRequired.String():
-		p.Auth = parley.AuthRequired
+		change.Auth = new(parley.AuthRequired)
 	case key == "registration" && value == parley.RegistrationOpen.String():
-		p.Registration = parley.RegistrationOpen
+		change.Registration = new(parley.RegistrationOpen)
 	case key == "registration" && value == parley.RegistrationInvite.String():
-		p.Registration = parley.RegistrationInvite
+		change.Registration = new(parley.RegistrationInvite)
 	case key == "tokens" && isNumber:
-		p.Tokens = uint32(number)
+		change.Tokens = new(uint32(number))
 	case key == "invites" && isNumber:
-		p.Invites = uint32(number)
+		change.Invites = new(uint32(number))
 	case key == "push-hosts" && value == "none":
-		p.PushHosts = ""
+		change.PushHosts = new(parley.PushHosts(""))
 	case key == "push-hosts":
-		p.PushHosts = parley.PushHosts(strings.Join(strings.Fields(strings.ReplaceAll(value, ",", " ")), " "))
+		change.PushHosts = new(parley.PushHosts(strings.Join(strings.Fields(strings.ReplaceAll(value, ",", " ")), " ")))
 	case key == "push-text" && (value == "on" || value == "off"):
-		p.PushText = value == "on"
+		change.PushText = new(value == "on")
 	default:
-		return parley.Errorf(parley.CodeBadRequest,
+		return change, parley.Errorf(parley.CodeBadRequest,
 			"no policy %.20q %.20q: use auth open or required, registration open or invite, tokens N, invites N, "+
 				"file-size SIZE, files-per-user SIZE, files SIZE, push-hosts HOSTS or none, push-text on or off, "+
 				"stale-reads AGE", key, value).WithReason(parley.ReasonBadPolicy)
 	}
-	return nil
+	return change, nil
 }
 
 const day = 24 * time.Hour

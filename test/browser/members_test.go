@@ -39,7 +39,7 @@ func testMembers(t *testing.T, browser context.Context, c *local.Cluster) {
 	wilma.wantText("#log summary", "Xaver joined")
 	xaver.TypeLine("I am back")
 	xaver.wantMessages("I am back")
-	harness.MustDo(t, s, parley.SetRoom{Name: "#team", By: "Wilma", Settings: parley.RoomSettings{Hidden: true}})
+	harness.MustDo(t, s, parley.SetRoom{Name: "#team", By: "Wilma", Change: parley.RoomChange{Hidden: new(true)}})
 	harness.MustDo(t, s, parley.SetRole{Room: "#team", By: "Wilma", User: "Xaver"})
 	xaver.Do(chromedp.Reload())
 	xaver.sees(".outside", "You were removed from #team.")
@@ -52,7 +52,7 @@ func testMembers(t *testing.T, browser context.Context, c *local.Cluster) {
 	wilma.wantText("#refused", "Yara is in #team already.")
 	wilma.wantText("#away + ul .name", "Yara")
 
-	harness.MustDo(t, s, parley.SetRoom{Name: "#team", By: "Wilma", Settings: parley.RoomSettings{Moderated: true, Topic: "quiet"}})
+	harness.MustDo(t, s, parley.SetRoom{Name: "#team", By: "Wilma", Change: parley.RoomChange{Hidden: new(false), Moderated: new(true), Topic: new("quiet")}})
 	wilma.sees(".conversation", "quiet") // so her web client has the settings
 	wilma.Do(click("#away + ul button"))
 	wilma.wantText("#menu button:nth-child(3)", "Make speaker")

@@ -47,6 +47,7 @@ func TestTeam(t *testing.T) {
 		{"deleting and leaving ask first", team.askFirst},
 		{"a webhook is added, and its alerts are red", team.alerts},
 		{"members invite and set the topic", team.membersManage},
+		{"a form sends only the settings that were edited", team.editedSettings},
 		{"an upload delays only its conversation", team.order},
 		{"a file is read when it is chosen", team.growingFile},
 		{"images zoom, and animations and videos are shown", team.media},
@@ -226,7 +227,7 @@ func (m team) events() {
 	harness.MustDo(m.T, m.others, parley.SetRole{Room: "#live", By: "Priya", Role: parley.RoomMember})
 	m.say("#live", "between")
 	harness.MustDo(m.T, m.others, parley.SetRole{Room: "#live", By: "Jonas", User: "Priya", Role: parley.RoomBanned})
-	harness.MustDo(m.T, m.others, parley.SetRoom{Name: "#live", By: "Jonas", Settings: parley.RoomSettings{Topic: "Disks"}})
+	harness.MustDo(m.T, m.others, parley.SetRoom{Name: "#live", By: "Jonas", Change: parley.RoomChange{Topic: new("Disks")}})
 	m.sees("#topic", "Disks")
 	m.sees("#outside + ul", "Priyabanned")
 	const want = "Priya joined|between|Priya was banned by Jonas, Jonas set the topic: Disks"
@@ -326,9 +327,38 @@ func (m team) membersManage() {
 	m.wantText("#hint", "Tomasz is not in this room. A moderator can invite people.")
 	m.until(`!document.querySelector('#invitees')`)
 	settings := parley.RoomSettings{InviteOnly: true, MembersManage: true}
-	harness.MustDo(m.T, m.others, parley.SetRoom{Name: "#closed", By: "Jonas", Settings: settings})
+	harness.MustDo(m.T, m.others, parley.SetRoom{Name: "#closed", By: "Jonas", Change: settings.AsChange()})
 	m.Do(typeInto("#invitees", "Tomasz\r"))
 	m.sees("#invited", "You have invited Tomasz.")
+}
+
+// recordSettings makes the web client keep the settings of its last SetRoom in sentSettings.
+const recordSettings = `{
+	const real = fetch;
+	fetch = (url, request) => {
+		if (url.endsWith('/SetRoom')) window.sentSettings = JSON.stringify(JSON.parse(request.body).settings);
+		return real(url, request);
+	};
+	null;
+}`
+
+// editedSettings checks that the forms cannot undo what another moderator changes at the same time.
+func (m team) editedSettings() {
+	m.ownRoom("#edited")
+	m.Do(script(recordSettings))
+	m.until(`document.querySelector('#on-call [value=Jonas]')`)
+	for _, step := range []struct{ field, edit, shown, want string }{
+		{"retentionDays", "value = 7", "Kept for 7 days.", `{"retentionDays":7}`},
+		{"onCall", "value = 'Jonas'", "Jonas is on call.", `{"onCall":"Jonas"}`},
+		{"retentionDays", "value = ''", "keeps as many as it can", `{"retentionDays":0}`},
+	} {
+		const submit = `{ const input = document.querySelector('#about [name=%s]'); input.%s; input.form.querySelector('.go').click(); null }`
+		m.Do(script(fmt.Sprintf(submit, step.field, step.edit)))
+		m.sees("#about", step.shown)
+		if got := m.text("sentSettings"); got != step.want {
+			m.T.Errorf("the form has sent %s, want %s", got, step.want)
+		}
+	}
 }
 
 func (m team) order() {

@@ -74,7 +74,7 @@ func seedConversations(t *testing.T, c *local.Cluster) {
 		}
 	}
 	harness.MustDo(t, s, parley.SetRole{Room: "#incidents", By: "Priya", User: "Mara", Role: parley.RoomModerator})
-	harness.MustDo(t, s, parley.SetRoom{Name: "#incidents", By: "Priya", Settings: parley.RoomSettings{Topic: "One incident at a time. Say what you see and what you do next.", RetentionDays: 90}})
+	harness.MustDo(t, s, parley.SetRoom{Name: "#incidents", By: "Priya", Change: parley.RoomChange{Topic: new("One incident at a time. Say what you see and what you do next."), RetentionDays: new(uint32(90))}})
 	say := func(from, to, body string, attributes ...string) parley.MessageID {
 		values := make(map[string]string)
 		for i := 0; i < len(attributes); i += 2 {

@@ -23,7 +23,7 @@ func newGuarded(t *testing.T, policy parley.Policy) *guarded {
 	w := newWorld(t, classic.Config{Service: guard.Anonymous, Login: guard.Login})
 	w.fake = fake
 	g := &guarded{world: w, guard: guard}
-	g.admin(parley.SetPolicy{Policy: policy})
+	g.admin(parley.SetPolicy{Change: policy.AsChange()})
 	return g
 }
 

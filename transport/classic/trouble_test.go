@@ -302,7 +302,7 @@ func TestCommandsOfLostClients(t *testing.T) {
 func TestRefusalsAreRateLimited(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, classic.Config{})
-	policy := parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}}
+	policy := parley.SetPolicy{Change: parley.Policy{Auth: parley.AuthRequired}.AsChange()}
 	if _, err := parley.Do(t.Context(), w.fake, parley.Request{Command: policy, As: &parley.Actor{Root: true}}); err != nil {
 		t.Fatal(err)
 	}

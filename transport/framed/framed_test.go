@@ -307,7 +307,7 @@ func TestFramedLogin(t *testing.T) {
 	t.Cleanup(fake.Close)
 	auth := auth.New(auth.Config{Cluster: fake})
 	for _, c := range []parley.Command{
-		parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}}, parley.CreateUser{Name: "ann", Password: "ann's password"},
+		parley.SetPolicy{Change: parley.Policy{Auth: parley.AuthRequired}.AsChange()}, parley.CreateUser{Name: "ann", Password: "ann's password"},
 	} {
 		if r, err := parley.Do(t.Context(), auth.Root(), parley.Request{Command: c}); err != nil || r.Code != parley.CodeOK {
 			t.Fatalf("%T: %+v, %v", c, r, err)

@@ -232,9 +232,9 @@ func (c *conn) topic(m *ircmsg.Message) error {
 		return nil
 	}
 	defer r.release()
-	topic, same := ircmsg.TruncateUTF8Safe(m.Params[1], maxTopic), false
-	ok := c.changeSettings("TOPIC", r, func(s *parley.RoomSettings) { s.Topic, same = topic, s.Topic == topic })
-	if ok && same { // an unchanged topic is not announced, but the client expects a reply
+	topic := ircmsg.TruncateUTF8Safe(m.Params[1], maxTopic)
+	before, ok := c.changeSettings("TOPIC", r, parley.RoomChange{Topic: &topic})
+	if ok && before.Topic == topic { // an unchanged topic is not announced, but the client expects a reply
 		c.reply(line{source: c.g.mask(c.nick), command: "TOPIC", params: []string{r.name, topic}})
 	}
 	return nil
@@ -242,15 +242,14 @@ func (c *conn) topic(m *ircmsg.Message) error {
 
 const maxTopic = 390 // bytes in a topic, or in the reason of a PART or a KICK
 
-// changeSettings applies change to the settings of a room, and reports whether the cluster accepted
-// them. All settings are written back, so the caller must have polled the room just before.
-func (c *conn) changeSettings(command string, r *room, change func(*parley.RoomSettings)) bool {
+// changeSettings changes some settings of a room. It returns the settings that the gateway knew before,
+// and whether the cluster accepted the change.
+func (c *conn) changeSettings(command string, r *room, change parley.RoomChange) (before parley.RoomSettings, ok bool) {
 	c.g.mu.RLock()
-	settings := r.settings
+	before = r.settings
 	c.g.mu.RUnlock()
-	change(&settings)
-	result, err := c.changeRoom(parley.SetRoom{Name: r.key, By: c.nick, Settings: settings})
-	return c.checkChange(command, r, result, err)
+	result, err := c.changeRoom(parley.SetRoom{Name: r.key, By: c.nick, Change: change})
+	return before, c.checkChange(command, r, result, err)
 }
 
 // checkChange reports whether a command that changes a room succeeded. If not, it replies with the

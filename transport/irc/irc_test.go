@@ -340,7 +340,7 @@ func testBanElsewhere(s *script) {
 		"gil > JOIN #calm", "gil < *JOIN #calm", "gil < * 353 *", "gil < * 366 *",
 		"guy > JOIN #calm", "guy < *JOIN #calm", "guy < * 353 *", "guy < * 366 *", "gil < *JOIN #calm",
 	)
-	s.call("", "SetRole", map[string]string{"room": "#calm", "by": "gil", "user": "guy"})
+	s.call("", "SetRole", map[string]string{"room": "#calm", "by": "gil", "user": "guy", "role": "ROOM_ROLE_UNSPECIFIED"})
 	s.steps(
 		"guy < :gil!~gil@user/gil KICK #calm guy removed", "gil < :gil!~gil@user/gil KICK #calm guy removed",
 		"guy > JOIN #calm", "guy < *JOIN #calm", "guy < * 353 *", "guy < * 366 *", "gil < *JOIN #calm",
@@ -621,4 +621,23 @@ func (s *script) matches(want, got string) bool {
 	}
 	pattern := strings.ReplaceAll(regexp.QuoteMeta(want), `\*`, ".*")
 	return regexp.MustCompile("^" + pattern + "$").MatchString(got)
+}
+
+func TestTopicAndModeKeepAConcurrentChange(t *testing.T) {
+	for command, want := range map[string]parley.RoomSettings{
+		"TOPIC #ops :disks": {RetentionDays: 7, Topic: "disks"},
+		"MODE #ops +m":      {RetentionDays: 7, Moderated: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := virtualScript(t)
+			s.steps("connect ann", "ann > JOIN #ops", "ann << * 366 *")
+			other := parley.SetRoom{Name: "#ops", By: "ann", Change: parley.RoomChange{RetentionDays: &want.RetentionDays}}
+			s.virtual.overtaking.Store(&parley.Request{Command: other})
+			s.steps("ann > "+command, "ann < :ann!* #ops *")
+			r, err := parley.Ask(t.Context(), s.cluster, parley.ShowRoom{Name: "#ops", By: "ann"})
+			if err != nil || r.Room.Settings != want {
+				t.Errorf("after %s, the room is %+v (%v), want the settings %+v", command, r.Room, err, want)
+			}
+		})
+	}
 }

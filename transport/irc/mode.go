@@ -42,12 +42,18 @@ func namesModes(m *ircmsg.Message) bool {
 // modesOf returns a room's settings as channel modes. +n is always set, because only members can
 // send to a room.
 func modesOf(s parley.RoomSettings) string {
-	s.ModeratorsTopic = !s.MaySetTopic(parley.RoomMember) // other settings lock the topic, too
 	modes := "+n"
-	for _, flag := range roomFlags {
-		if *flag.value(&s) {
-			modes += flag.sign
-		}
+	if !s.MaySetTopic(parley.RoomMember) { // not only ModeratorsTopic locks the topic
+		modes += "t"
+	}
+	if s.InviteOnly {
+		modes += "i"
+	}
+	if s.Moderated {
+		modes += "m"
+	}
+	if s.Hidden {
+		modes += "s"
 	}
 	return modes
 }
@@ -70,17 +76,17 @@ type roleModeArg struct {
 // roomMode changes the modes of a room, or lists banned and invited users.
 func (c *conn) roomMode(name, modes string, params []string) {
 	on := true
-	flags := map[string]bool{}
+	flags := map[string]*bool{}
 	var roles []roleModeArg
 	for _, sign := range strings.Split(modes, "") {
 		switch sign {
 		case "+", "-":
 			on = sign == "+"
 		case "i", "m", "s", "t":
-			flags[sign] = on
+			flags[sign] = new(on)
 		case "n":
 			if on {
-				flags[sign] = on
+				flags[sign] = new(on)
 			} else {
 				c.reply(c.numeric(errUnknownMode, sign, "is always on in this chat"))
 			}
@@ -125,20 +131,13 @@ func (c *conn) roomMode(name, modes string, params []string) {
 
 // setFlags turns modes without a parameter on or off. If all stay as they are, no event follows, so it
 // replies with the room's modes.
-func (c *conn) setFlags(r *room, flags map[string]bool) {
-	var was, now string
-	ok := c.changeSettings("MODE", r, func(s *parley.RoomSettings) {
-		was = modesOf(*s)
-		for _, flag := range roomFlags {
-			if value, change := flags[flag.sign]; change {
-				*flag.value(s) = value
-			}
-		}
-		now = modesOf(*s)
-	})
-	switch locked, change := flags["t"]; {
+func (c *conn) setFlags(r *room, flags map[string]*bool) {
+	change := parley.RoomChange{ModeratorsTopic: flags["t"], InviteOnly: flags["i"], Moderated: flags["m"], Hidden: flags["s"]}
+	before, ok := c.changeSettings("MODE", r, change)
+	was, now := modesOf(before), modesOf(change.Apply(before))
+	switch locked := change.ModeratorsTopic; {
 	case !ok:
-	case change && !locked && strings.Contains(now, "t"):
+	case locked != nil && !*locked && strings.Contains(now, "t"):
 		// MembersManage would lift it, but also lets members invite, which -t must not do.
 		const text = "stays on: it comes with +m, and with +i or +s unless the room has --members-manage"
 		c.reply(c.numeric(errUnknownMode, "t", text))

@@ -168,7 +168,7 @@ func converge(t *testing.T, seed uint64) {
 		case n < 53:
 			do(parley.SetRole{Room: room, By: user, User: other, Role: parley.RoomRole(random.IntN(int(parley.RoomOwner) + 1))})
 		case n < 63:
-			do(parley.SetRoom{Name: room, By: user, Settings: parley.RoomSettings{Topic: fmt.Sprint(step), Hidden: random.IntN(3) == 0}})
+			do(parley.SetRoom{Name: room, By: user, Change: parley.RoomChange{Topic: new(fmt.Sprint(step)), Hidden: new(random.IntN(3) == 0)}})
 		case n < 66:
 			do(parley.DeleteRoom{Name: room, By: user})
 		case n < 74:

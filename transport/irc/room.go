@@ -240,17 +240,6 @@ func (r *room) announceJoin(m parley.RoomMembership) {
 	}
 }
 
-// roomFlags maps channel modes to the settings of a room.
-var roomFlags = []struct {
-	sign  string
-	value func(*parley.RoomSettings) *bool
-}{
-	{"t", func(s *parley.RoomSettings) *bool { return &s.ModeratorsTopic }},
-	{"i", func(s *parley.RoomSettings) *bool { return &s.InviteOnly }},
-	{"m", func(s *parley.RoomSettings) *bool { return &s.Moderated }},
-	{"s", func(s *parley.RoomSettings) *bool { return &s.Hidden }},
-}
-
 // setSettings stores new settings, and announces the differences as MODE and TOPIC.
 func (r *room) setSettings(now parley.RoomSettings, by string) {
 	was := r.settings

@@ -30,6 +30,16 @@ type virtual struct {
 	cut      atomic.Bool  // calls between the gateways fail
 	pause    atomic.Int64 // the next heartbeat of n1 is late by this time
 	from     net.TCPAddr  // of the next clients
+
+	// overtaking takes effect just before the next command of a gateway.
+	overtaking atomic.Pointer[parley.Request]
+}
+
+func (v *virtual) Start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
+	if first := v.overtaking.Swap(nil); first != nil {
+		v.Fake.Start(ctx, *first, func(parley.Result, error) {})
+	}
+	v.Fake.Start(ctx, r, done)
 }
 
 // virtualScript returns a script for package synctest.
@@ -38,10 +48,10 @@ func virtualScript(t *testing.T) *script {
 	names := []string{"n1", "n2"}
 	for _, node := range names {
 		v.gateways[node] = irc.New(irc.Config{
-			Node: node, Service: func(string) parley.Service { return v.Fake },
+			Node: node, Service: func(string) parley.Service { return v },
 			Login: func(ctx context.Context, who parley.Credentials) (parley.Service, parley.Identity, error) {
 				_, err := parley.Ask(ctx, v.Fake, parley.Inbox{User: who.User, Limit: -1})
-				return v.Fake, parley.Identity{User: who.User}, err
+				return v, parley.Identity{User: who.User}, err
 			},
 			Nodes: func() []string {
 				if node == "n1" {
@@ -153,7 +163,7 @@ func (s *script) apiStep(words []string) {
 	case "invites":
 		start(parley.SetRole{Room: args[0], By: user, User: args[1], Role: parley.RoomInvited})
 	case "hides":
-		start(parley.SetRoom{Name: args[0], By: user, Settings: parley.RoomSettings{Hidden: true, Topic: strings.Join(args[1:], " ")}})
+		start(parley.SetRoom{Name: args[0], By: user, Change: parley.RoomChange{Hidden: new(true), Topic: new(strings.Join(args[1:], " "))}})
 	case "deletes":
 		start(parley.DeleteRoom{Name: args[0], By: user})
 	case "opens":

@@ -133,6 +133,9 @@ func (c *chat) GetPolicy(ctx context.Context, _ *parleyv1.GetPolicyRequest) (*pa
 }
 
 func (c *chat) SetProfile(ctx context.Context, in *parleyv1.SetProfileRequest) (*parleyv1.SetProfileResponse, error) {
+	if in.Value == nil {
+		return nil, newStatus(parley.CodeBadRequest, `the field "value" is missing: give the new value, or "" to delete the item`)
+	}
 	_, err := c.g.do(ctx, parley.SetProfile{User: in.GetUser(), Item: in.GetKey(), Value: in.GetValue()}, in.GetOnce())
 	return &parleyv1.SetProfileResponse{}, err
 }

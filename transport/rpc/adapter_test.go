@@ -96,15 +96,15 @@ func callFor(r parley.Request) (method string, in, out proto.Message) {
 	case parley.CreateRoom:
 		return parleyv1.ChatService_CreateRoom_FullMethodName, &parleyv1.CreateRoomRequest{Name: c.Name, By: c.By, Settings: toSettings(c.Settings), Once: once}, &parleyv1.CreateRoomResponse{}
 	case parley.SetRoom:
-		return parleyv1.ChatService_SetRoom_FullMethodName, &parleyv1.SetRoomRequest{Name: c.Name, By: c.By, Settings: toSettings(c.Settings), Once: once}, &parleyv1.SetRoomResponse{}
+		return parleyv1.ChatService_SetRoom_FullMethodName, &parleyv1.SetRoomRequest{Name: c.Name, By: c.By, Settings: toRoomChange(c.Change), Once: once}, &parleyv1.SetRoomResponse{}
 	case parley.DeleteRoom:
 		return parleyv1.ChatService_DeleteRoom_FullMethodName, &parleyv1.DeleteRoomRequest{Name: c.Name, By: c.By, Once: once}, &parleyv1.DeleteRoomResponse{}
 	case parley.SetProfile:
-		return parleyv1.ChatService_SetProfile_FullMethodName, &parleyv1.SetProfileRequest{User: c.User, Key: c.Item, Value: c.Value, Once: once}, &parleyv1.SetProfileResponse{}
+		return parleyv1.ChatService_SetProfile_FullMethodName, &parleyv1.SetProfileRequest{User: c.User, Key: c.Item, Value: &c.Value, Once: once}, &parleyv1.SetProfileResponse{}
 	case parley.SetDisabled:
-		return parleyv1.ChatService_SetDisabled_FullMethodName, &parleyv1.SetDisabledRequest{User: c.User, Disabled: c.Disabled, Once: once}, &parleyv1.SetDisabledResponse{}
+		return parleyv1.ChatService_SetDisabled_FullMethodName, &parleyv1.SetDisabledRequest{User: c.User, Disabled: &c.Disabled, Once: once}, &parleyv1.SetDisabledResponse{}
 	case parley.SetRole:
-		return parleyv1.ChatService_SetRole_FullMethodName, &parleyv1.SetRoleRequest{Room: c.Room, By: c.By, User: c.User, Role: roomRoles[c.Role], Once: once}, &parleyv1.SetRoleResponse{}
+		return parleyv1.ChatService_SetRole_FullMethodName, &parleyv1.SetRoleRequest{Room: c.Room, By: c.By, User: c.User, Role: &roomRoles[c.Role], Once: once}, &parleyv1.SetRoleResponse{}
 	}
 	return "", nil, nil
 }
@@ -294,6 +294,24 @@ func appendCarelessly(b []byte, m protoreflect.Message) []byte {
 		return true
 	})
 	return b
+}
+
+func toRoomChange(c parley.RoomChange) *parleyv1.RoomChange {
+	return &parleyv1.RoomChange{
+		Topic:                c.Topic,
+		InviteOnly:           c.InviteOnly,
+		Hidden:               c.Hidden,
+		Moderated:            c.Moderated,
+		RetentionMessages:    c.RetentionMessages,
+		RetentionDays:        c.RetentionDays,
+		ModeratorsMentionAll: c.ModeratorsMentionAll,
+		ModeratorsUrgent:     c.ModeratorsUrgent,
+		ModeratorsTopic:      c.ModeratorsTopic,
+		MembersManage:        c.MembersManage,
+		OnCall:               c.OnCall,
+		EscalateAfterSeconds: c.EscalateAfter,
+		NoEscalation:         c.NoEscalation,
+	}
 }
 
 func fromWatchResponse(out *parleyv1.WatchResponse) parley.Message {

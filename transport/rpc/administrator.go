@@ -81,6 +81,9 @@ func (c *chat) ListAccounts(ctx context.Context, in *parleyv1.ListAccountsReques
 }
 
 func (c *chat) SetDisabled(ctx context.Context, in *parleyv1.SetDisabledRequest) (*parleyv1.SetDisabledResponse, error) {
+	if in.Disabled == nil {
+		return nil, newStatus(parley.CodeBadRequest, `the field "disabled" is missing: give true to disable the user, or false to enable the user`)
+	}
 	_, err := c.g.do(ctx, parley.SetDisabled{User: in.GetUser(), Disabled: in.GetDisabled()}, in.GetOnce())
 	return &parleyv1.SetDisabledResponse{}, err
 }

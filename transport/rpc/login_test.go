@@ -41,7 +41,7 @@ func newGuarded(t *testing.T, policy parley.Policy) *guarded {
 	g.fake = fake
 	for _, c := range []parley.Command{
 		parley.CreateUser{Name: "ann", Password: annsPassword}, parley.CreateUser{Name: "bob", Password: "bob's password"},
-		parley.CreateUser{Name: "guest"}, parley.SetPolicy{Policy: policy},
+		parley.CreateUser{Name: "guest"}, parley.SetPolicy{Change: policy.AsChange()},
 	} {
 		g.admin(c)
 	}
@@ -178,7 +178,7 @@ func TestLegacyHasNoLogins(t *testing.T) {
 	says(g.basic("ann", annsPassword), "delete ann", "Cannot delete ann: "+noLogins)
 	says(g.ctx, "create dan x", "Cannot create: say create NAME")
 	says(g.ctx, "list", "ann\nbob\nguest")
-	g.admin(parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}})
+	g.admin(parley.SetPolicy{Change: parley.Policy{Auth: parley.AuthRequired}.AsChange()})
 	says(g.ctx, "create dan", "Cannot create dan: "+noLogins)
 	says(g.ctx, "list", "Cannot list: "+noLogins)
 }
@@ -196,7 +196,7 @@ func TestTypedAccounts(t *testing.T) {
 	g.want(err, codes.FailedPrecondition, "PASSWORD_NEEDED")
 	_, err = chat.CreateUser(g.ctx, &parleyv1.CreateUserRequest{Name: "cy", Password: "short"})
 	g.want(err, codes.InvalidArgument, "BAD_PASSWORD")
-	g.admin(parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite}})
+	g.admin(parley.SetPolicy{Change: parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite}.AsChange()})
 	_, err = chat.CreateUser(g.ctx, &parleyv1.CreateUserRequest{Name: "cy", Password: "cy is cy"})
 	g.want(err, codes.PermissionDenied, "INVITATION_NEEDED")
 	code, hash := parley.NewInvite()

@@ -46,6 +46,27 @@ func fromSettings(s *parleyv1.RoomSettings) parley.RoomSettings {
 	}
 }
 
+func fromRoomChange(c *parleyv1.RoomChange) parley.RoomChange {
+	if c == nil {
+		return parley.RoomChange{}
+	}
+	return parley.RoomChange{
+		Topic:                c.Topic,
+		InviteOnly:           c.InviteOnly,
+		Hidden:               c.Hidden,
+		Moderated:            c.Moderated,
+		RetentionMessages:    c.RetentionMessages,
+		RetentionDays:        c.RetentionDays,
+		ModeratorsMentionAll: c.ModeratorsMentionAll,
+		ModeratorsUrgent:     c.ModeratorsUrgent,
+		ModeratorsTopic:      c.ModeratorsTopic,
+		MembersManage:        c.MembersManage,
+		OnCall:               c.OnCall,
+		EscalateAfter:        c.EscalateAfterSeconds,
+		NoEscalation:         c.NoEscalation,
+	}
+}
+
 func toSettings(s parley.RoomSettings) *parleyv1.RoomSettings {
 	return &parleyv1.RoomSettings{
 		Topic:                s.Topic,
@@ -71,7 +92,7 @@ func (c *chat) CreateRoom(ctx context.Context, in *parleyv1.CreateRoomRequest) (
 }
 
 func (c *chat) SetRoom(ctx context.Context, in *parleyv1.SetRoomRequest) (*parleyv1.SetRoomResponse, error) {
-	cmd := parley.SetRoom{Name: in.GetName(), By: in.GetBy(), Settings: fromSettings(in.GetSettings())}
+	cmd := parley.SetRoom{Name: in.GetName(), By: in.GetBy(), Change: fromRoomChange(in.GetSettings())}
 	_, err := c.g.do(ctx, cmd, in.GetOnce())
 	return &parleyv1.SetRoomResponse{}, err
 }
@@ -82,6 +103,10 @@ func (c *chat) DeleteRoom(ctx context.Context, in *parleyv1.DeleteRoomRequest) (
 }
 
 func (c *chat) SetRole(ctx context.Context, in *parleyv1.SetRoleRequest) (*parleyv1.SetRoleResponse, error) {
+	if in.Role == nil {
+		return nil, newStatus(parley.CodeBadRequest,
+			`the field "role" is missing: give a role such as ROOM_ROLE_MEMBER, or ROOM_ROLE_UNSPECIFIED to remove the user from the room`)
+	}
 	role, known := fromRole(in.GetRole())
 	if !known {
 		return nil, newStatus(parley.CodeBadRequest, "this role is unknown")

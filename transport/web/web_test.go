@@ -249,7 +249,7 @@ func TestWatchWithEvents(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, Config{})
 	w.call("CreateUser", `{"name":"Ann","password":"correct horse"}`, 200, "")
-	require := parley.Request{As: &parley.Actor{Root: true}, Command: parley.SetPolicy{Policy: parley.Policy{Auth: parley.AuthRequired}}}
+	require := parley.Request{As: &parley.Actor{Root: true}, Command: parley.SetPolicy{Change: parley.Policy{Auth: parley.AuthRequired}.AsChange()}}
 	if r, err := parley.Do(w.ctx, w.fake, require); err != nil || r.Err() != nil {
 		t.Fatal(r.Err(), err)
 	}

@@ -3115,13 +3115,168 @@ func (*CreateRoomResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{40}
 }
 
+// RoomChange holds new values for some of the RoomSettings. A field that is absent, or null in JSON,
+// leaves its setting as it is. To clear a setting, give "", false or 0.
+type RoomChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// See RoomSettings.topic.
+	Topic *string `protobuf:"bytes,1,opt,name=topic,proto3,oneof" json:"topic,omitempty"`
+	// See RoomSettings.invite_only.
+	InviteOnly *bool `protobuf:"varint,2,opt,name=invite_only,json=inviteOnly,proto3,oneof" json:"invite_only,omitempty"`
+	// See RoomSettings.retention_messages.
+	RetentionMessages *uint32 `protobuf:"varint,3,opt,name=retention_messages,json=retentionMessages,proto3,oneof" json:"retention_messages,omitempty"`
+	// See RoomSettings.hidden.
+	Hidden *bool `protobuf:"varint,4,opt,name=hidden,proto3,oneof" json:"hidden,omitempty"`
+	// See RoomSettings.retention_days.
+	RetentionDays *uint32 `protobuf:"varint,5,opt,name=retention_days,json=retentionDays,proto3,oneof" json:"retention_days,omitempty"`
+	// See RoomSettings.moderated.
+	Moderated *bool `protobuf:"varint,6,opt,name=moderated,proto3,oneof" json:"moderated,omitempty"`
+	// See RoomSettings.moderators_mention_all.
+	ModeratorsMentionAll *bool `protobuf:"varint,7,opt,name=moderators_mention_all,json=moderatorsMentionAll,proto3,oneof" json:"moderators_mention_all,omitempty"`
+	// See RoomSettings.moderators_urgent.
+	ModeratorsUrgent *bool `protobuf:"varint,8,opt,name=moderators_urgent,json=moderatorsUrgent,proto3,oneof" json:"moderators_urgent,omitempty"`
+	// See RoomSettings.members_manage.
+	MembersManage *bool `protobuf:"varint,9,opt,name=members_manage,json=membersManage,proto3,oneof" json:"members_manage,omitempty"`
+	// See RoomSettings.on_call.
+	OnCall *string `protobuf:"bytes,10,opt,name=on_call,json=onCall,proto3,oneof" json:"on_call,omitempty"`
+	// See RoomSettings.escalate_after_seconds.
+	EscalateAfterSeconds *uint32 `protobuf:"varint,11,opt,name=escalate_after_seconds,json=escalateAfterSeconds,proto3,oneof" json:"escalate_after_seconds,omitempty"`
+	// See RoomSettings.no_escalation.
+	NoEscalation *bool `protobuf:"varint,12,opt,name=no_escalation,json=noEscalation,proto3,oneof" json:"no_escalation,omitempty"`
+	// See RoomSettings.moderators_topic.
+	ModeratorsTopic *bool `protobuf:"varint,13,opt,name=moderators_topic,json=moderatorsTopic,proto3,oneof" json:"moderators_topic,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *RoomChange) Reset() {
+	*x = RoomChange{}
+	mi := &file_parley_v1_chat_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RoomChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RoomChange) ProtoMessage() {}
+
+func (x *RoomChange) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RoomChange.ProtoReflect.Descriptor instead.
+func (*RoomChange) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *RoomChange) GetTopic() string {
+	if x != nil && x.Topic != nil {
+		return *x.Topic
+	}
+	return ""
+}
+
+func (x *RoomChange) GetInviteOnly() bool {
+	if x != nil && x.InviteOnly != nil {
+		return *x.InviteOnly
+	}
+	return false
+}
+
+func (x *RoomChange) GetRetentionMessages() uint32 {
+	if x != nil && x.RetentionMessages != nil {
+		return *x.RetentionMessages
+	}
+	return 0
+}
+
+func (x *RoomChange) GetHidden() bool {
+	if x != nil && x.Hidden != nil {
+		return *x.Hidden
+	}
+	return false
+}
+
+func (x *RoomChange) GetRetentionDays() uint32 {
+	if x != nil && x.RetentionDays != nil {
+		return *x.RetentionDays
+	}
+	return 0
+}
+
+func (x *RoomChange) GetModerated() bool {
+	if x != nil && x.Moderated != nil {
+		return *x.Moderated
+	}
+	return false
+}
+
+func (x *RoomChange) GetModeratorsMentionAll() bool {
+	if x != nil && x.ModeratorsMentionAll != nil {
+		return *x.ModeratorsMentionAll
+	}
+	return false
+}
+
+func (x *RoomChange) GetModeratorsUrgent() bool {
+	if x != nil && x.ModeratorsUrgent != nil {
+		return *x.ModeratorsUrgent
+	}
+	return false
+}
+
+func (x *RoomChange) GetMembersManage() bool {
+	if x != nil && x.MembersManage != nil {
+		return *x.MembersManage
+	}
+	return false
+}
+
+func (x *RoomChange) GetOnCall() string {
+	if x != nil && x.OnCall != nil {
+		return *x.OnCall
+	}
+	return ""
+}
+
+func (x *RoomChange) GetEscalateAfterSeconds() uint32 {
+	if x != nil && x.EscalateAfterSeconds != nil {
+		return *x.EscalateAfterSeconds
+	}
+	return 0
+}
+
+func (x *RoomChange) GetNoEscalation() bool {
+	if x != nil && x.NoEscalation != nil {
+		return *x.NoEscalation
+	}
+	return false
+}
+
+func (x *RoomChange) GetModeratorsTopic() bool {
+	if x != nil && x.ModeratorsTopic != nil {
+		return *x.ModeratorsTopic
+	}
+	return false
+}
+
 // SetRoomRequest has the new settings of a room.
 type SetRoomRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the room.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The settings. They replace all current ones.
-	Settings *RoomSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
+	// The settings to change.
+	Settings *RoomChange `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
 	// The user that changes them. Only for clients without a login.
 	By string `protobuf:"bytes,3,opt,name=by,proto3" json:"by,omitempty"`
 	// Makes a retry safe.
@@ -3132,7 +3287,7 @@ type SetRoomRequest struct {
 
 func (x *SetRoomRequest) Reset() {
 	*x = SetRoomRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[41]
+	mi := &file_parley_v1_chat_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3144,7 +3299,7 @@ func (x *SetRoomRequest) String() string {
 func (*SetRoomRequest) ProtoMessage() {}
 
 func (x *SetRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[41]
+	mi := &file_parley_v1_chat_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3157,7 +3312,7 @@ func (x *SetRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoomRequest.ProtoReflect.Descriptor instead.
 func (*SetRoomRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{41}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SetRoomRequest) GetName() string {
@@ -3167,7 +3322,7 @@ func (x *SetRoomRequest) GetName() string {
 	return ""
 }
 
-func (x *SetRoomRequest) GetSettings() *RoomSettings {
+func (x *SetRoomRequest) GetSettings() *RoomChange {
 	if x != nil {
 		return x.Settings
 	}
@@ -3197,7 +3352,7 @@ type SetRoomResponse struct {
 
 func (x *SetRoomResponse) Reset() {
 	*x = SetRoomResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[42]
+	mi := &file_parley_v1_chat_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3209,7 +3364,7 @@ func (x *SetRoomResponse) String() string {
 func (*SetRoomResponse) ProtoMessage() {}
 
 func (x *SetRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[42]
+	mi := &file_parley_v1_chat_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3222,7 +3377,7 @@ func (x *SetRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoomResponse.ProtoReflect.Descriptor instead.
 func (*SetRoomResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{42}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{43}
 }
 
 // DeleteRoomRequest names a room.
@@ -3240,7 +3395,7 @@ type DeleteRoomRequest struct {
 
 func (x *DeleteRoomRequest) Reset() {
 	*x = DeleteRoomRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[43]
+	mi := &file_parley_v1_chat_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3252,7 +3407,7 @@ func (x *DeleteRoomRequest) String() string {
 func (*DeleteRoomRequest) ProtoMessage() {}
 
 func (x *DeleteRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[43]
+	mi := &file_parley_v1_chat_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3265,7 +3420,7 @@ func (x *DeleteRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRoomRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRoomRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{43}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DeleteRoomRequest) GetName() string {
@@ -3298,7 +3453,7 @@ type DeleteRoomResponse struct {
 
 func (x *DeleteRoomResponse) Reset() {
 	*x = DeleteRoomResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[44]
+	mi := &file_parley_v1_chat_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3310,7 +3465,7 @@ func (x *DeleteRoomResponse) String() string {
 func (*DeleteRoomResponse) ProtoMessage() {}
 
 func (x *DeleteRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[44]
+	mi := &file_parley_v1_chat_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3323,7 +3478,7 @@ func (x *DeleteRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRoomResponse.ProtoReflect.Descriptor instead.
 func (*DeleteRoomResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{44}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{45}
 }
 
 // SetRoleRequest sets the role of a user in a room.
@@ -3333,8 +3488,8 @@ type SetRoleRequest struct {
 	Room string `protobuf:"bytes,1,opt,name=room,proto3" json:"room,omitempty"`
 	// The user. Empty: the one that makes the request.
 	User string `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
-	// The new role.
-	Role RoomRole `protobuf:"varint,3,opt,name=role,proto3,enum=parley.v1.RoomRole" json:"role,omitempty"`
+	// The new role. Required, so that a forgotten role does not remove the user from the room.
+	Role *RoomRole `protobuf:"varint,3,opt,name=role,proto3,enum=parley.v1.RoomRole,oneof" json:"role,omitempty"`
 	// The user that makes the request. Only for clients without a login.
 	By string `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
 	// Makes a retry safe.
@@ -3345,7 +3500,7 @@ type SetRoleRequest struct {
 
 func (x *SetRoleRequest) Reset() {
 	*x = SetRoleRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[45]
+	mi := &file_parley_v1_chat_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3357,7 +3512,7 @@ func (x *SetRoleRequest) String() string {
 func (*SetRoleRequest) ProtoMessage() {}
 
 func (x *SetRoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[45]
+	mi := &file_parley_v1_chat_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3370,7 +3525,7 @@ func (x *SetRoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoleRequest.ProtoReflect.Descriptor instead.
 func (*SetRoleRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{45}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SetRoleRequest) GetRoom() string {
@@ -3388,8 +3543,8 @@ func (x *SetRoleRequest) GetUser() string {
 }
 
 func (x *SetRoleRequest) GetRole() RoomRole {
-	if x != nil {
-		return x.Role
+	if x != nil && x.Role != nil {
+		return *x.Role
 	}
 	return RoomRole_ROOM_ROLE_UNSPECIFIED
 }
@@ -3417,7 +3572,7 @@ type SetRoleResponse struct {
 
 func (x *SetRoleResponse) Reset() {
 	*x = SetRoleResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[46]
+	mi := &file_parley_v1_chat_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3429,7 +3584,7 @@ func (x *SetRoleResponse) String() string {
 func (*SetRoleResponse) ProtoMessage() {}
 
 func (x *SetRoleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[46]
+	mi := &file_parley_v1_chat_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3442,7 +3597,7 @@ func (x *SetRoleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoleResponse.ProtoReflect.Descriptor instead.
 func (*SetRoleResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{46}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{47}
 }
 
 // ListRoomsRequest asks for a page of names, like ListUsersRequest.
@@ -3464,7 +3619,7 @@ type ListRoomsRequest struct {
 
 func (x *ListRoomsRequest) Reset() {
 	*x = ListRoomsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[47]
+	mi := &file_parley_v1_chat_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3476,7 +3631,7 @@ func (x *ListRoomsRequest) String() string {
 func (*ListRoomsRequest) ProtoMessage() {}
 
 func (x *ListRoomsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[47]
+	mi := &file_parley_v1_chat_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3489,7 +3644,7 @@ func (x *ListRoomsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRoomsRequest.ProtoReflect.Descriptor instead.
 func (*ListRoomsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{47}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListRoomsRequest) GetPattern() string {
@@ -3542,7 +3697,7 @@ type ListRoomsResponse struct {
 
 func (x *ListRoomsResponse) Reset() {
 	*x = ListRoomsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[48]
+	mi := &file_parley_v1_chat_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3554,7 +3709,7 @@ func (x *ListRoomsResponse) String() string {
 func (*ListRoomsResponse) ProtoMessage() {}
 
 func (x *ListRoomsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[48]
+	mi := &file_parley_v1_chat_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3567,7 +3722,7 @@ func (x *ListRoomsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRoomsResponse.ProtoReflect.Descriptor instead.
 func (*ListRoomsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{48}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ListRoomsResponse) GetNames() []string {
@@ -3606,7 +3761,7 @@ type RoomSummary struct {
 
 func (x *RoomSummary) Reset() {
 	*x = RoomSummary{}
-	mi := &file_parley_v1_chat_proto_msgTypes[49]
+	mi := &file_parley_v1_chat_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3618,7 +3773,7 @@ func (x *RoomSummary) String() string {
 func (*RoomSummary) ProtoMessage() {}
 
 func (x *RoomSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[49]
+	mi := &file_parley_v1_chat_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3631,7 +3786,7 @@ func (x *RoomSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoomSummary.ProtoReflect.Descriptor instead.
 func (*RoomSummary) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{49}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RoomSummary) GetName() string {
@@ -3668,7 +3823,7 @@ type GetRoomRequest struct {
 
 func (x *GetRoomRequest) Reset() {
 	*x = GetRoomRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[50]
+	mi := &file_parley_v1_chat_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3680,7 +3835,7 @@ func (x *GetRoomRequest) String() string {
 func (*GetRoomRequest) ProtoMessage() {}
 
 func (x *GetRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[50]
+	mi := &file_parley_v1_chat_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3693,7 +3848,7 @@ func (x *GetRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRoomRequest.ProtoReflect.Descriptor instead.
 func (*GetRoomRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{50}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *GetRoomRequest) GetName() string {
@@ -3732,7 +3887,7 @@ type GetRoomResponse struct {
 
 func (x *GetRoomResponse) Reset() {
 	*x = GetRoomResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[51]
+	mi := &file_parley_v1_chat_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3744,7 +3899,7 @@ func (x *GetRoomResponse) String() string {
 func (*GetRoomResponse) ProtoMessage() {}
 
 func (x *GetRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[51]
+	mi := &file_parley_v1_chat_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3757,7 +3912,7 @@ func (x *GetRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRoomResponse.ProtoReflect.Descriptor instead.
 func (*GetRoomResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{51}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GetRoomResponse) GetName() string {
@@ -3824,7 +3979,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[52]
+	mi := &file_parley_v1_chat_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3836,7 +3991,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[52]
+	mi := &file_parley_v1_chat_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3849,7 +4004,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{52}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *HistoryRequest) GetConversation() string {
@@ -3909,7 +4064,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[53]
+	mi := &file_parley_v1_chat_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3921,7 +4076,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[53]
+	mi := &file_parley_v1_chat_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3934,7 +4089,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{53}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *HistoryResponse) GetMessages() []*Message {
@@ -3973,7 +4128,7 @@ type ListConversationsRequest struct {
 
 func (x *ListConversationsRequest) Reset() {
 	*x = ListConversationsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[54]
+	mi := &file_parley_v1_chat_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3985,7 +4140,7 @@ func (x *ListConversationsRequest) String() string {
 func (*ListConversationsRequest) ProtoMessage() {}
 
 func (x *ListConversationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[54]
+	mi := &file_parley_v1_chat_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3998,7 +4153,7 @@ func (x *ListConversationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConversationsRequest.ProtoReflect.Descriptor instead.
 func (*ListConversationsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{54}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListConversationsRequest) GetUser() string {
@@ -4050,7 +4205,7 @@ type Conversation struct {
 
 func (x *Conversation) Reset() {
 	*x = Conversation{}
-	mi := &file_parley_v1_chat_proto_msgTypes[55]
+	mi := &file_parley_v1_chat_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4062,7 +4217,7 @@ func (x *Conversation) String() string {
 func (*Conversation) ProtoMessage() {}
 
 func (x *Conversation) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[55]
+	mi := &file_parley_v1_chat_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4075,7 +4230,7 @@ func (x *Conversation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conversation.ProtoReflect.Descriptor instead.
 func (*Conversation) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{55}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Conversation) GetName() string {
@@ -4140,7 +4295,7 @@ type ListConversationsResponse struct {
 
 func (x *ListConversationsResponse) Reset() {
 	*x = ListConversationsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[56]
+	mi := &file_parley_v1_chat_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4152,7 +4307,7 @@ func (x *ListConversationsResponse) String() string {
 func (*ListConversationsResponse) ProtoMessage() {}
 
 func (x *ListConversationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[56]
+	mi := &file_parley_v1_chat_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4165,7 +4320,7 @@ func (x *ListConversationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConversationsResponse.ProtoReflect.Descriptor instead.
 func (*ListConversationsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{56}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListConversationsResponse) GetConversations() []*Conversation {
@@ -4199,7 +4354,7 @@ type MarkRequest struct {
 
 func (x *MarkRequest) Reset() {
 	*x = MarkRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[57]
+	mi := &file_parley_v1_chat_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4211,7 +4366,7 @@ func (x *MarkRequest) String() string {
 func (*MarkRequest) ProtoMessage() {}
 
 func (x *MarkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[57]
+	mi := &file_parley_v1_chat_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4224,7 +4379,7 @@ func (x *MarkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkRequest.ProtoReflect.Descriptor instead.
 func (*MarkRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{57}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *MarkRequest) GetUser() string {
@@ -4264,7 +4419,7 @@ type MarkResponse struct {
 
 func (x *MarkResponse) Reset() {
 	*x = MarkResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[58]
+	mi := &file_parley_v1_chat_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4276,7 +4431,7 @@ func (x *MarkResponse) String() string {
 func (*MarkResponse) ProtoMessage() {}
 
 func (x *MarkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[58]
+	mi := &file_parley_v1_chat_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4289,7 +4444,7 @@ func (x *MarkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkResponse.ProtoReflect.Descriptor instead.
 func (*MarkResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{58}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{59}
 }
 
 // Report says whom an urgent message has reached, whom not, and why.
@@ -4332,7 +4487,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_parley_v1_chat_proto_msgTypes[59]
+	mi := &file_parley_v1_chat_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4344,7 +4499,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[59]
+	mi := &file_parley_v1_chat_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4357,7 +4512,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{59}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Report) GetConversation() string {
@@ -4464,7 +4619,7 @@ type Recipient struct {
 
 func (x *Recipient) Reset() {
 	*x = Recipient{}
-	mi := &file_parley_v1_chat_proto_msgTypes[60]
+	mi := &file_parley_v1_chat_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4476,7 +4631,7 @@ func (x *Recipient) String() string {
 func (*Recipient) ProtoMessage() {}
 
 func (x *Recipient) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[60]
+	mi := &file_parley_v1_chat_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4489,7 +4644,7 @@ func (x *Recipient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recipient.ProtoReflect.Descriptor instead.
 func (*Recipient) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{60}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Recipient) GetUser() string {
@@ -4524,7 +4679,7 @@ type GetReportRequest struct {
 
 func (x *GetReportRequest) Reset() {
 	*x = GetReportRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[61]
+	mi := &file_parley_v1_chat_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4536,7 +4691,7 @@ func (x *GetReportRequest) String() string {
 func (*GetReportRequest) ProtoMessage() {}
 
 func (x *GetReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[61]
+	mi := &file_parley_v1_chat_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4549,7 +4704,7 @@ func (x *GetReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetReportRequest.ProtoReflect.Descriptor instead.
 func (*GetReportRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{61}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *GetReportRequest) GetConversation() string {
@@ -4591,7 +4746,7 @@ type GetReportResponse struct {
 
 func (x *GetReportResponse) Reset() {
 	*x = GetReportResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[62]
+	mi := &file_parley_v1_chat_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4603,7 +4758,7 @@ func (x *GetReportResponse) String() string {
 func (*GetReportResponse) ProtoMessage() {}
 
 func (x *GetReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[62]
+	mi := &file_parley_v1_chat_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4616,7 +4771,7 @@ func (x *GetReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetReportResponse.ProtoReflect.Descriptor instead.
 func (*GetReportResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{62}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *GetReportResponse) GetReport() *Report {
@@ -4643,7 +4798,7 @@ type PreviewReportRequest struct {
 
 func (x *PreviewReportRequest) Reset() {
 	*x = PreviewReportRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[63]
+	mi := &file_parley_v1_chat_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4655,7 +4810,7 @@ func (x *PreviewReportRequest) String() string {
 func (*PreviewReportRequest) ProtoMessage() {}
 
 func (x *PreviewReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[63]
+	mi := &file_parley_v1_chat_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4668,7 +4823,7 @@ func (x *PreviewReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewReportRequest.ProtoReflect.Descriptor instead.
 func (*PreviewReportRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{63}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *PreviewReportRequest) GetConversation() string {
@@ -4710,7 +4865,7 @@ type PreviewReportResponse struct {
 
 func (x *PreviewReportResponse) Reset() {
 	*x = PreviewReportResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	mi := &file_parley_v1_chat_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4722,7 +4877,7 @@ func (x *PreviewReportResponse) String() string {
 func (*PreviewReportResponse) ProtoMessage() {}
 
 func (x *PreviewReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	mi := &file_parley_v1_chat_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4735,7 +4890,7 @@ func (x *PreviewReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewReportResponse.ProtoReflect.Descriptor instead.
 func (*PreviewReportResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{64}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *PreviewReportResponse) GetReport() *Report {
@@ -4758,7 +4913,7 @@ type ListUrgentRequest struct {
 
 func (x *ListUrgentRequest) Reset() {
 	*x = ListUrgentRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	mi := &file_parley_v1_chat_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4770,7 +4925,7 @@ func (x *ListUrgentRequest) String() string {
 func (*ListUrgentRequest) ProtoMessage() {}
 
 func (x *ListUrgentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	mi := &file_parley_v1_chat_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4783,7 +4938,7 @@ func (x *ListUrgentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUrgentRequest.ProtoReflect.Descriptor instead.
 func (*ListUrgentRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{65}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListUrgentRequest) GetUser() string {
@@ -4811,7 +4966,7 @@ type ListUrgentResponse struct {
 
 func (x *ListUrgentResponse) Reset() {
 	*x = ListUrgentResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[66]
+	mi := &file_parley_v1_chat_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4823,7 +4978,7 @@ func (x *ListUrgentResponse) String() string {
 func (*ListUrgentResponse) ProtoMessage() {}
 
 func (x *ListUrgentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[66]
+	mi := &file_parley_v1_chat_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4836,7 +4991,7 @@ func (x *ListUrgentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUrgentResponse.ProtoReflect.Descriptor instead.
 func (*ListUrgentResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{66}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListUrgentResponse) GetReports() []*Report {
@@ -4864,7 +5019,7 @@ type GetPresenceRequest struct {
 
 func (x *GetPresenceRequest) Reset() {
 	*x = GetPresenceRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[67]
+	mi := &file_parley_v1_chat_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4876,7 +5031,7 @@ func (x *GetPresenceRequest) String() string {
 func (*GetPresenceRequest) ProtoMessage() {}
 
 func (x *GetPresenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[67]
+	mi := &file_parley_v1_chat_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4889,7 +5044,7 @@ func (x *GetPresenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPresenceRequest.ProtoReflect.Descriptor instead.
 func (*GetPresenceRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{67}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *GetPresenceRequest) GetConversation() string {
@@ -4931,7 +5086,7 @@ type GetPresenceResponse struct {
 
 func (x *GetPresenceResponse) Reset() {
 	*x = GetPresenceResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[68]
+	mi := &file_parley_v1_chat_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4943,7 +5098,7 @@ func (x *GetPresenceResponse) String() string {
 func (*GetPresenceResponse) ProtoMessage() {}
 
 func (x *GetPresenceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[68]
+	mi := &file_parley_v1_chat_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4956,7 +5111,7 @@ func (x *GetPresenceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPresenceResponse.ProtoReflect.Descriptor instead.
 func (*GetPresenceResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{68}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *GetPresenceResponse) GetOnline() []string {
@@ -4973,8 +5128,8 @@ type SetProfileRequest struct {
 	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
 	// 1 to 128 bytes. The web client puts "favourite:" or "muted:" before the name of a conversation.
 	Key string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	// Empty: the item is deleted. The web client uses "yes".
-	Value string `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	// Required. An empty value deletes the item. The web client uses "yes".
+	Value *string `protobuf:"bytes,3,opt,name=value,proto3,oneof" json:"value,omitempty"`
 	// Makes a retry safe.
 	Once          *Once `protobuf:"bytes,4,opt,name=once,proto3" json:"once,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4983,7 +5138,7 @@ type SetProfileRequest struct {
 
 func (x *SetProfileRequest) Reset() {
 	*x = SetProfileRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[69]
+	mi := &file_parley_v1_chat_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4995,7 +5150,7 @@ func (x *SetProfileRequest) String() string {
 func (*SetProfileRequest) ProtoMessage() {}
 
 func (x *SetProfileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[69]
+	mi := &file_parley_v1_chat_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5008,7 +5163,7 @@ func (x *SetProfileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetProfileRequest.ProtoReflect.Descriptor instead.
 func (*SetProfileRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{69}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *SetProfileRequest) GetUser() string {
@@ -5026,8 +5181,8 @@ func (x *SetProfileRequest) GetKey() string {
 }
 
 func (x *SetProfileRequest) GetValue() string {
-	if x != nil {
-		return x.Value
+	if x != nil && x.Value != nil {
+		return *x.Value
 	}
 	return ""
 }
@@ -5048,7 +5203,7 @@ type SetProfileResponse struct {
 
 func (x *SetProfileResponse) Reset() {
 	*x = SetProfileResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[70]
+	mi := &file_parley_v1_chat_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5060,7 +5215,7 @@ func (x *SetProfileResponse) String() string {
 func (*SetProfileResponse) ProtoMessage() {}
 
 func (x *SetProfileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[70]
+	mi := &file_parley_v1_chat_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5073,7 +5228,7 @@ func (x *SetProfileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetProfileResponse.ProtoReflect.Descriptor instead.
 func (*SetProfileResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{70}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{71}
 }
 
 // GetProfileRequest names a user.
@@ -5087,7 +5242,7 @@ type GetProfileRequest struct {
 
 func (x *GetProfileRequest) Reset() {
 	*x = GetProfileRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[71]
+	mi := &file_parley_v1_chat_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5099,7 +5254,7 @@ func (x *GetProfileRequest) String() string {
 func (*GetProfileRequest) ProtoMessage() {}
 
 func (x *GetProfileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[71]
+	mi := &file_parley_v1_chat_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5112,7 +5267,7 @@ func (x *GetProfileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProfileRequest.ProtoReflect.Descriptor instead.
 func (*GetProfileRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{71}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *GetProfileRequest) GetUser() string {
@@ -5144,7 +5299,7 @@ type GetProfileResponse struct {
 
 func (x *GetProfileResponse) Reset() {
 	*x = GetProfileResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[72]
+	mi := &file_parley_v1_chat_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5156,7 +5311,7 @@ func (x *GetProfileResponse) String() string {
 func (*GetProfileResponse) ProtoMessage() {}
 
 func (x *GetProfileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[72]
+	mi := &file_parley_v1_chat_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5169,7 +5324,7 @@ func (x *GetProfileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProfileResponse.ProtoReflect.Descriptor instead.
 func (*GetProfileResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{72}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *GetProfileResponse) GetItems() map[string]string {
@@ -5238,7 +5393,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_parley_v1_chat_proto_msgTypes[73]
+	mi := &file_parley_v1_chat_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5250,7 +5405,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[73]
+	mi := &file_parley_v1_chat_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5263,7 +5418,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{73}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Device) GetId() string {
@@ -5326,7 +5481,7 @@ type ConfirmByLinkRequest struct {
 
 func (x *ConfirmByLinkRequest) Reset() {
 	*x = ConfirmByLinkRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[74]
+	mi := &file_parley_v1_chat_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5338,7 +5493,7 @@ func (x *ConfirmByLinkRequest) String() string {
 func (*ConfirmByLinkRequest) ProtoMessage() {}
 
 func (x *ConfirmByLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[74]
+	mi := &file_parley_v1_chat_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5351,7 +5506,7 @@ func (x *ConfirmByLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmByLinkRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmByLinkRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{74}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ConfirmByLinkRequest) GetSecret() string {
@@ -5370,7 +5525,7 @@ type ConfirmByLinkResponse struct {
 
 func (x *ConfirmByLinkResponse) Reset() {
 	*x = ConfirmByLinkResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[75]
+	mi := &file_parley_v1_chat_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5382,7 +5537,7 @@ func (x *ConfirmByLinkResponse) String() string {
 func (*ConfirmByLinkResponse) ProtoMessage() {}
 
 func (x *ConfirmByLinkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[75]
+	mi := &file_parley_v1_chat_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5395,7 +5550,7 @@ func (x *ConfirmByLinkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmByLinkResponse.ProtoReflect.Descriptor instead.
 func (*ConfirmByLinkResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{75}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{76}
 }
 
 // TestDeviceRequest names a device.
@@ -5411,7 +5566,7 @@ type TestDeviceRequest struct {
 
 func (x *TestDeviceRequest) Reset() {
 	*x = TestDeviceRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[76]
+	mi := &file_parley_v1_chat_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5423,7 +5578,7 @@ func (x *TestDeviceRequest) String() string {
 func (*TestDeviceRequest) ProtoMessage() {}
 
 func (x *TestDeviceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[76]
+	mi := &file_parley_v1_chat_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5436,7 +5591,7 @@ func (x *TestDeviceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestDeviceRequest.ProtoReflect.Descriptor instead.
 func (*TestDeviceRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{76}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *TestDeviceRequest) GetUser() string {
@@ -5466,7 +5621,7 @@ type TestDeviceResponse struct {
 
 func (x *TestDeviceResponse) Reset() {
 	*x = TestDeviceResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[77]
+	mi := &file_parley_v1_chat_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5478,7 +5633,7 @@ func (x *TestDeviceResponse) String() string {
 func (*TestDeviceResponse) ProtoMessage() {}
 
 func (x *TestDeviceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[77]
+	mi := &file_parley_v1_chat_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5491,7 +5646,7 @@ func (x *TestDeviceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestDeviceResponse.ProtoReflect.Descriptor instead.
 func (*TestDeviceResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{77}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *TestDeviceResponse) GetAccepted() bool {
@@ -5528,7 +5683,7 @@ type SearchRequest struct {
 
 func (x *SearchRequest) Reset() {
 	*x = SearchRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[78]
+	mi := &file_parley_v1_chat_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5540,7 +5695,7 @@ func (x *SearchRequest) String() string {
 func (*SearchRequest) ProtoMessage() {}
 
 func (x *SearchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[78]
+	mi := &file_parley_v1_chat_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5553,7 +5708,7 @@ func (x *SearchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchRequest.ProtoReflect.Descriptor instead.
 func (*SearchRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{78}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *SearchRequest) GetQuery() string {
@@ -5604,7 +5759,7 @@ type SearchResponse struct {
 
 func (x *SearchResponse) Reset() {
 	*x = SearchResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[79]
+	mi := &file_parley_v1_chat_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5616,7 +5771,7 @@ func (x *SearchResponse) String() string {
 func (*SearchResponse) ProtoMessage() {}
 
 func (x *SearchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[79]
+	mi := &file_parley_v1_chat_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5629,7 +5784,7 @@ func (x *SearchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchResponse.ProtoReflect.Descriptor instead.
 func (*SearchResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{79}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *SearchResponse) GetMessages() []*Message {
@@ -5659,7 +5814,7 @@ type CreateInvitationRequest struct {
 
 func (x *CreateInvitationRequest) Reset() {
 	*x = CreateInvitationRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[80]
+	mi := &file_parley_v1_chat_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5671,7 +5826,7 @@ func (x *CreateInvitationRequest) String() string {
 func (*CreateInvitationRequest) ProtoMessage() {}
 
 func (x *CreateInvitationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[80]
+	mi := &file_parley_v1_chat_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5684,7 +5839,7 @@ func (x *CreateInvitationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateInvitationRequest.ProtoReflect.Descriptor instead.
 func (*CreateInvitationRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{80}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *CreateInvitationRequest) GetUses() uint32 {
@@ -5716,7 +5871,7 @@ type CreateInvitationResponse struct {
 
 func (x *CreateInvitationResponse) Reset() {
 	*x = CreateInvitationResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[81]
+	mi := &file_parley_v1_chat_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5728,7 +5883,7 @@ func (x *CreateInvitationResponse) String() string {
 func (*CreateInvitationResponse) ProtoMessage() {}
 
 func (x *CreateInvitationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[81]
+	mi := &file_parley_v1_chat_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5741,7 +5896,7 @@ func (x *CreateInvitationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateInvitationResponse.ProtoReflect.Descriptor instead.
 func (*CreateInvitationResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{81}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *CreateInvitationResponse) GetCode() string {
@@ -5776,7 +5931,7 @@ type ListInvitationsRequest struct {
 
 func (x *ListInvitationsRequest) Reset() {
 	*x = ListInvitationsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[82]
+	mi := &file_parley_v1_chat_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5788,7 +5943,7 @@ func (x *ListInvitationsRequest) String() string {
 func (*ListInvitationsRequest) ProtoMessage() {}
 
 func (x *ListInvitationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[82]
+	mi := &file_parley_v1_chat_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5801,7 +5956,7 @@ func (x *ListInvitationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInvitationsRequest.ProtoReflect.Descriptor instead.
 func (*ListInvitationsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{82}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListInvitationsRequest) GetPageToken() string {
@@ -5824,7 +5979,7 @@ type ListInvitationsResponse struct {
 
 func (x *ListInvitationsResponse) Reset() {
 	*x = ListInvitationsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[83]
+	mi := &file_parley_v1_chat_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5836,7 +5991,7 @@ func (x *ListInvitationsResponse) String() string {
 func (*ListInvitationsResponse) ProtoMessage() {}
 
 func (x *ListInvitationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[83]
+	mi := &file_parley_v1_chat_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5849,7 +6004,7 @@ func (x *ListInvitationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInvitationsResponse.ProtoReflect.Descriptor instead.
 func (*ListInvitationsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{83}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListInvitationsResponse) GetInvitations() []*Invitation {
@@ -5885,7 +6040,7 @@ type Invitation struct {
 
 func (x *Invitation) Reset() {
 	*x = Invitation{}
-	mi := &file_parley_v1_chat_proto_msgTypes[84]
+	mi := &file_parley_v1_chat_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5897,7 +6052,7 @@ func (x *Invitation) String() string {
 func (*Invitation) ProtoMessage() {}
 
 func (x *Invitation) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[84]
+	mi := &file_parley_v1_chat_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5910,7 +6065,7 @@ func (x *Invitation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invitation.ProtoReflect.Descriptor instead.
 func (*Invitation) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{84}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Invitation) GetInvitationId() string {
@@ -5961,7 +6116,7 @@ type RevokeInvitationRequest struct {
 
 func (x *RevokeInvitationRequest) Reset() {
 	*x = RevokeInvitationRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[85]
+	mi := &file_parley_v1_chat_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5973,7 +6128,7 @@ func (x *RevokeInvitationRequest) String() string {
 func (*RevokeInvitationRequest) ProtoMessage() {}
 
 func (x *RevokeInvitationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[85]
+	mi := &file_parley_v1_chat_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5986,7 +6141,7 @@ func (x *RevokeInvitationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeInvitationRequest.ProtoReflect.Descriptor instead.
 func (*RevokeInvitationRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{85}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RevokeInvitationRequest) GetInvitationId() string {
@@ -6012,7 +6167,7 @@ type RevokeInvitationResponse struct {
 
 func (x *RevokeInvitationResponse) Reset() {
 	*x = RevokeInvitationResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[86]
+	mi := &file_parley_v1_chat_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6024,7 +6179,7 @@ func (x *RevokeInvitationResponse) String() string {
 func (*RevokeInvitationResponse) ProtoMessage() {}
 
 func (x *RevokeInvitationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[86]
+	mi := &file_parley_v1_chat_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6037,7 +6192,7 @@ func (x *RevokeInvitationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeInvitationResponse.ProtoReflect.Descriptor instead.
 func (*RevokeInvitationResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{86}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{87}
 }
 
 // ListAccountsRequest asks for a page of accounts.
@@ -6053,7 +6208,7 @@ type ListAccountsRequest struct {
 
 func (x *ListAccountsRequest) Reset() {
 	*x = ListAccountsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[87]
+	mi := &file_parley_v1_chat_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6065,7 +6220,7 @@ func (x *ListAccountsRequest) String() string {
 func (*ListAccountsRequest) ProtoMessage() {}
 
 func (x *ListAccountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[87]
+	mi := &file_parley_v1_chat_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6078,7 +6233,7 @@ func (x *ListAccountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccountsRequest.ProtoReflect.Descriptor instead.
 func (*ListAccountsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{87}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ListAccountsRequest) GetPattern() string {
@@ -6108,7 +6263,7 @@ type ListAccountsResponse struct {
 
 func (x *ListAccountsResponse) Reset() {
 	*x = ListAccountsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[88]
+	mi := &file_parley_v1_chat_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6120,7 +6275,7 @@ func (x *ListAccountsResponse) String() string {
 func (*ListAccountsResponse) ProtoMessage() {}
 
 func (x *ListAccountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[88]
+	mi := &file_parley_v1_chat_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6133,7 +6288,7 @@ func (x *ListAccountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccountsResponse.ProtoReflect.Descriptor instead.
 func (*ListAccountsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{88}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ListAccountsResponse) GetAccounts() []*Account {
@@ -6178,7 +6333,7 @@ type Account struct {
 
 func (x *Account) Reset() {
 	*x = Account{}
-	mi := &file_parley_v1_chat_proto_msgTypes[89]
+	mi := &file_parley_v1_chat_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6190,7 +6345,7 @@ func (x *Account) String() string {
 func (*Account) ProtoMessage() {}
 
 func (x *Account) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[89]
+	mi := &file_parley_v1_chat_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6203,7 +6358,7 @@ func (x *Account) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Account.ProtoReflect.Descriptor instead.
 func (*Account) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{89}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Account) GetName() string {
@@ -6274,8 +6429,8 @@ type SetDisabledRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The user.
 	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	// True ends the user's logins and refuses new ones. False undoes that.
-	Disabled bool `protobuf:"varint,2,opt,name=disabled,proto3" json:"disabled,omitempty"`
+	// True ends the user's logins and refuses new ones. False undoes that. Required.
+	Disabled *bool `protobuf:"varint,2,opt,name=disabled,proto3,oneof" json:"disabled,omitempty"`
 	// Makes a retry safe.
 	Once          *Once `protobuf:"bytes,3,opt,name=once,proto3" json:"once,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -6284,7 +6439,7 @@ type SetDisabledRequest struct {
 
 func (x *SetDisabledRequest) Reset() {
 	*x = SetDisabledRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[90]
+	mi := &file_parley_v1_chat_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6296,7 +6451,7 @@ func (x *SetDisabledRequest) String() string {
 func (*SetDisabledRequest) ProtoMessage() {}
 
 func (x *SetDisabledRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[90]
+	mi := &file_parley_v1_chat_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6309,7 +6464,7 @@ func (x *SetDisabledRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetDisabledRequest.ProtoReflect.Descriptor instead.
 func (*SetDisabledRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{90}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SetDisabledRequest) GetUser() string {
@@ -6320,8 +6475,8 @@ func (x *SetDisabledRequest) GetUser() string {
 }
 
 func (x *SetDisabledRequest) GetDisabled() bool {
-	if x != nil {
-		return x.Disabled
+	if x != nil && x.Disabled != nil {
+		return *x.Disabled
 	}
 	return false
 }
@@ -6342,7 +6497,7 @@ type SetDisabledResponse struct {
 
 func (x *SetDisabledResponse) Reset() {
 	*x = SetDisabledResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[91]
+	mi := &file_parley_v1_chat_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6354,7 +6509,7 @@ func (x *SetDisabledResponse) String() string {
 func (*SetDisabledResponse) ProtoMessage() {}
 
 func (x *SetDisabledResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[91]
+	mi := &file_parley_v1_chat_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6367,7 +6522,7 @@ func (x *SetDisabledResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetDisabledResponse.ProtoReflect.Descriptor instead.
 func (*SetDisabledResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{91}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{92}
 }
 
 // EnableBrowserPushRequest has no arguments: only root names other hosts.
@@ -6379,7 +6534,7 @@ type EnableBrowserPushRequest struct {
 
 func (x *EnableBrowserPushRequest) Reset() {
 	*x = EnableBrowserPushRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[92]
+	mi := &file_parley_v1_chat_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6391,7 +6546,7 @@ func (x *EnableBrowserPushRequest) String() string {
 func (*EnableBrowserPushRequest) ProtoMessage() {}
 
 func (x *EnableBrowserPushRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[92]
+	mi := &file_parley_v1_chat_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6404,7 +6559,7 @@ func (x *EnableBrowserPushRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnableBrowserPushRequest.ProtoReflect.Descriptor instead.
 func (*EnableBrowserPushRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{92}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{93}
 }
 
 // EnableBrowserPushResponse confirms the change.
@@ -6416,7 +6571,7 @@ type EnableBrowserPushResponse struct {
 
 func (x *EnableBrowserPushResponse) Reset() {
 	*x = EnableBrowserPushResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[93]
+	mi := &file_parley_v1_chat_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6428,7 +6583,7 @@ func (x *EnableBrowserPushResponse) String() string {
 func (*EnableBrowserPushResponse) ProtoMessage() {}
 
 func (x *EnableBrowserPushResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[93]
+	mi := &file_parley_v1_chat_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6441,7 +6596,7 @@ func (x *EnableBrowserPushResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnableBrowserPushResponse.ProtoReflect.Descriptor instead.
 func (*EnableBrowserPushResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{93}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{94}
 }
 
 // CreateResetLinkRequest describes a new reset link.
@@ -6457,7 +6612,7 @@ type CreateResetLinkRequest struct {
 
 func (x *CreateResetLinkRequest) Reset() {
 	*x = CreateResetLinkRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[94]
+	mi := &file_parley_v1_chat_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6469,7 +6624,7 @@ func (x *CreateResetLinkRequest) String() string {
 func (*CreateResetLinkRequest) ProtoMessage() {}
 
 func (x *CreateResetLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[94]
+	mi := &file_parley_v1_chat_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6482,7 +6637,7 @@ func (x *CreateResetLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResetLinkRequest.ProtoReflect.Descriptor instead.
 func (*CreateResetLinkRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{94}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CreateResetLinkRequest) GetUser() string {
@@ -6512,7 +6667,7 @@ type CreateResetLinkResponse struct {
 
 func (x *CreateResetLinkResponse) Reset() {
 	*x = CreateResetLinkResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[95]
+	mi := &file_parley_v1_chat_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6524,7 +6679,7 @@ func (x *CreateResetLinkResponse) String() string {
 func (*CreateResetLinkResponse) ProtoMessage() {}
 
 func (x *CreateResetLinkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[95]
+	mi := &file_parley_v1_chat_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6537,7 +6692,7 @@ func (x *CreateResetLinkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResetLinkResponse.ProtoReflect.Descriptor instead.
 func (*CreateResetLinkResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{95}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *CreateResetLinkResponse) GetCode() string {
@@ -6571,7 +6726,7 @@ type ResetPasswordRequest struct {
 
 func (x *ResetPasswordRequest) Reset() {
 	*x = ResetPasswordRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[96]
+	mi := &file_parley_v1_chat_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6583,7 +6738,7 @@ func (x *ResetPasswordRequest) String() string {
 func (*ResetPasswordRequest) ProtoMessage() {}
 
 func (x *ResetPasswordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[96]
+	mi := &file_parley_v1_chat_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6596,7 +6751,7 @@ func (x *ResetPasswordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetPasswordRequest.ProtoReflect.Descriptor instead.
 func (*ResetPasswordRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{96}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ResetPasswordRequest) GetUser() string {
@@ -6636,7 +6791,7 @@ type ResetPasswordResponse struct {
 
 func (x *ResetPasswordResponse) Reset() {
 	*x = ResetPasswordResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[97]
+	mi := &file_parley_v1_chat_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6648,7 +6803,7 @@ func (x *ResetPasswordResponse) String() string {
 func (*ResetPasswordResponse) ProtoMessage() {}
 
 func (x *ResetPasswordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[97]
+	mi := &file_parley_v1_chat_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6661,7 +6816,7 @@ func (x *ResetPasswordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetPasswordResponse.ProtoReflect.Descriptor instead.
 func (*ResetPasswordResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{97}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{98}
 }
 
 // BeginCompanyLoginRequest says where the provider shall send the browser back to.
@@ -6675,7 +6830,7 @@ type BeginCompanyLoginRequest struct {
 
 func (x *BeginCompanyLoginRequest) Reset() {
 	*x = BeginCompanyLoginRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[98]
+	mi := &file_parley_v1_chat_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6687,7 +6842,7 @@ func (x *BeginCompanyLoginRequest) String() string {
 func (*BeginCompanyLoginRequest) ProtoMessage() {}
 
 func (x *BeginCompanyLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[98]
+	mi := &file_parley_v1_chat_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6700,7 +6855,7 @@ func (x *BeginCompanyLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginCompanyLoginRequest.ProtoReflect.Descriptor instead.
 func (*BeginCompanyLoginRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{98}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *BeginCompanyLoginRequest) GetRedirectUri() string {
@@ -6727,7 +6882,7 @@ type BeginCompanyLoginResponse struct {
 
 func (x *BeginCompanyLoginResponse) Reset() {
 	*x = BeginCompanyLoginResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[99]
+	mi := &file_parley_v1_chat_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6739,7 +6894,7 @@ func (x *BeginCompanyLoginResponse) String() string {
 func (*BeginCompanyLoginResponse) ProtoMessage() {}
 
 func (x *BeginCompanyLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[99]
+	mi := &file_parley_v1_chat_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6752,7 +6907,7 @@ func (x *BeginCompanyLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginCompanyLoginResponse.ProtoReflect.Descriptor instead.
 func (*BeginCompanyLoginResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{99}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *BeginCompanyLoginResponse) GetUrl() string {
@@ -6800,7 +6955,7 @@ type FinishCompanyLoginRequest struct {
 
 func (x *FinishCompanyLoginRequest) Reset() {
 	*x = FinishCompanyLoginRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[100]
+	mi := &file_parley_v1_chat_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6812,7 +6967,7 @@ func (x *FinishCompanyLoginRequest) String() string {
 func (*FinishCompanyLoginRequest) ProtoMessage() {}
 
 func (x *FinishCompanyLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[100]
+	mi := &file_parley_v1_chat_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6825,7 +6980,7 @@ func (x *FinishCompanyLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishCompanyLoginRequest.ProtoReflect.Descriptor instead.
 func (*FinishCompanyLoginRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{100}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *FinishCompanyLoginRequest) GetRedirectUri() string {
@@ -6873,7 +7028,7 @@ type FinishCompanyLoginResponse struct {
 
 func (x *FinishCompanyLoginResponse) Reset() {
 	*x = FinishCompanyLoginResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[101]
+	mi := &file_parley_v1_chat_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6885,7 +7040,7 @@ func (x *FinishCompanyLoginResponse) String() string {
 func (*FinishCompanyLoginResponse) ProtoMessage() {}
 
 func (x *FinishCompanyLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[101]
+	mi := &file_parley_v1_chat_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6898,7 +7053,7 @@ func (x *FinishCompanyLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishCompanyLoginResponse.ProtoReflect.Descriptor instead.
 func (*FinishCompanyLoginResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{101}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *FinishCompanyLoginResponse) GetProof() string {
@@ -6942,7 +7097,7 @@ type CompanyLoginRequest struct {
 
 func (x *CompanyLoginRequest) Reset() {
 	*x = CompanyLoginRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[102]
+	mi := &file_parley_v1_chat_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6954,7 +7109,7 @@ func (x *CompanyLoginRequest) String() string {
 func (*CompanyLoginRequest) ProtoMessage() {}
 
 func (x *CompanyLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[102]
+	mi := &file_parley_v1_chat_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6967,7 +7122,7 @@ func (x *CompanyLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompanyLoginRequest.ProtoReflect.Descriptor instead.
 func (*CompanyLoginRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{102}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *CompanyLoginRequest) GetProof() string {
@@ -6999,7 +7154,7 @@ type CompanyLoginResponse struct {
 
 func (x *CompanyLoginResponse) Reset() {
 	*x = CompanyLoginResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[103]
+	mi := &file_parley_v1_chat_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7011,7 +7166,7 @@ func (x *CompanyLoginResponse) String() string {
 func (*CompanyLoginResponse) ProtoMessage() {}
 
 func (x *CompanyLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[103]
+	mi := &file_parley_v1_chat_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7024,7 +7179,7 @@ func (x *CompanyLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompanyLoginResponse.ProtoReflect.Descriptor instead.
 func (*CompanyLoginResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{103}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CompanyLoginResponse) GetUser() string {
@@ -7061,7 +7216,7 @@ type LinkCompanyLoginRequest struct {
 
 func (x *LinkCompanyLoginRequest) Reset() {
 	*x = LinkCompanyLoginRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[104]
+	mi := &file_parley_v1_chat_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7073,7 +7228,7 @@ func (x *LinkCompanyLoginRequest) String() string {
 func (*LinkCompanyLoginRequest) ProtoMessage() {}
 
 func (x *LinkCompanyLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[104]
+	mi := &file_parley_v1_chat_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7086,7 +7241,7 @@ func (x *LinkCompanyLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkCompanyLoginRequest.ProtoReflect.Descriptor instead.
 func (*LinkCompanyLoginRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{104}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *LinkCompanyLoginRequest) GetUser() string {
@@ -7112,7 +7267,7 @@ type LinkCompanyLoginResponse struct {
 
 func (x *LinkCompanyLoginResponse) Reset() {
 	*x = LinkCompanyLoginResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[105]
+	mi := &file_parley_v1_chat_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7124,7 +7279,7 @@ func (x *LinkCompanyLoginResponse) String() string {
 func (*LinkCompanyLoginResponse) ProtoMessage() {}
 
 func (x *LinkCompanyLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[105]
+	mi := &file_parley_v1_chat_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7137,7 +7292,7 @@ func (x *LinkCompanyLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkCompanyLoginResponse.ProtoReflect.Descriptor instead.
 func (*LinkCompanyLoginResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{105}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{106}
 }
 
 var File_parley_v1_chat_proto protoreflect.FileDescriptor
@@ -7347,10 +7502,43 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\bsettings\x18\x02 \x01(\v2\x17.parley.v1.RoomSettingsR\bsettings\x12\x0e\n" +
 	"\x02by\x18\x03 \x01(\tR\x02by\x12#\n" +
 	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x14\n" +
-	"\x12CreateRoomResponse\"\x8e\x01\n" +
+	"\x12CreateRoomResponse\"\xa8\x06\n" +
+	"\n" +
+	"RoomChange\x12\x19\n" +
+	"\x05topic\x18\x01 \x01(\tH\x00R\x05topic\x88\x01\x01\x12$\n" +
+	"\vinvite_only\x18\x02 \x01(\bH\x01R\n" +
+	"inviteOnly\x88\x01\x01\x122\n" +
+	"\x12retention_messages\x18\x03 \x01(\rH\x02R\x11retentionMessages\x88\x01\x01\x12\x1b\n" +
+	"\x06hidden\x18\x04 \x01(\bH\x03R\x06hidden\x88\x01\x01\x12*\n" +
+	"\x0eretention_days\x18\x05 \x01(\rH\x04R\rretentionDays\x88\x01\x01\x12!\n" +
+	"\tmoderated\x18\x06 \x01(\bH\x05R\tmoderated\x88\x01\x01\x129\n" +
+	"\x16moderators_mention_all\x18\a \x01(\bH\x06R\x14moderatorsMentionAll\x88\x01\x01\x120\n" +
+	"\x11moderators_urgent\x18\b \x01(\bH\aR\x10moderatorsUrgent\x88\x01\x01\x12*\n" +
+	"\x0emembers_manage\x18\t \x01(\bH\bR\rmembersManage\x88\x01\x01\x12\x1c\n" +
+	"\aon_call\x18\n" +
+	" \x01(\tH\tR\x06onCall\x88\x01\x01\x129\n" +
+	"\x16escalate_after_seconds\x18\v \x01(\rH\n" +
+	"R\x14escalateAfterSeconds\x88\x01\x01\x12(\n" +
+	"\rno_escalation\x18\f \x01(\bH\vR\fnoEscalation\x88\x01\x01\x12.\n" +
+	"\x10moderators_topic\x18\r \x01(\bH\fR\x0fmoderatorsTopic\x88\x01\x01B\b\n" +
+	"\x06_topicB\x0e\n" +
+	"\f_invite_onlyB\x15\n" +
+	"\x13_retention_messagesB\t\n" +
+	"\a_hiddenB\x11\n" +
+	"\x0f_retention_daysB\f\n" +
+	"\n" +
+	"_moderatedB\x19\n" +
+	"\x17_moderators_mention_allB\x14\n" +
+	"\x12_moderators_urgentB\x11\n" +
+	"\x0f_members_manageB\n" +
+	"\n" +
+	"\b_on_callB\x19\n" +
+	"\x17_escalate_after_secondsB\x10\n" +
+	"\x0e_no_escalationB\x13\n" +
+	"\x11_moderators_topic\"\x8c\x01\n" +
 	"\x0eSetRoomRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
-	"\bsettings\x18\x02 \x01(\v2\x17.parley.v1.RoomSettingsR\bsettings\x12\x0e\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x121\n" +
+	"\bsettings\x18\x02 \x01(\v2\x15.parley.v1.RoomChangeR\bsettings\x12\x0e\n" +
 	"\x02by\x18\x03 \x01(\tR\x02by\x12#\n" +
 	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x11\n" +
 	"\x0fSetRoomResponse\"\\\n" +
@@ -7358,13 +7546,14 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12#\n" +
 	"\x04once\x18\x03 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x14\n" +
-	"\x12DeleteRoomResponse\"\x96\x01\n" +
+	"\x12DeleteRoomResponse\"\xa4\x01\n" +
 	"\x0eSetRoleRequest\x12\x12\n" +
 	"\x04room\x18\x01 \x01(\tR\x04room\x12\x12\n" +
-	"\x04user\x18\x02 \x01(\tR\x04user\x12'\n" +
-	"\x04role\x18\x03 \x01(\x0e2\x13.parley.v1.RoomRoleR\x04role\x12\x0e\n" +
+	"\x04user\x18\x02 \x01(\tR\x04user\x12,\n" +
+	"\x04role\x18\x03 \x01(\x0e2\x13.parley.v1.RoomRoleH\x00R\x04role\x88\x01\x01\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12#\n" +
-	"\x04once\x18\x05 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x11\n" +
+	"\x04once\x18\x05 \x01(\v2\x0f.parley.v1.OnceR\x04onceB\a\n" +
+	"\x05_role\"\x11\n" +
 	"\x0fSetRoleResponse\"\x96\x01\n" +
 	"\x10ListRoomsRequest\x12\x18\n" +
 	"\apattern\x18\x01 \x01(\tR\apattern\x12\x1b\n" +
@@ -7473,12 +7662,13 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x06typing\x18\x03 \x01(\bR\x06typing\x12\x16\n" +
 	"\x06active\x18\x04 \x01(\bR\x06active\"-\n" +
 	"\x13GetPresenceResponse\x12\x16\n" +
-	"\x06online\x18\x01 \x03(\tR\x06online\"t\n" +
+	"\x06online\x18\x01 \x03(\tR\x06online\"\x83\x01\n" +
 	"\x11SetProfileRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x03 \x01(\tR\x05value\x12#\n" +
-	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x14\n" +
+	"\x03key\x18\x02 \x01(\tR\x03key\x12\x19\n" +
+	"\x05value\x18\x03 \x01(\tH\x00R\x05value\x88\x01\x01\x12#\n" +
+	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04onceB\b\n" +
+	"\x06_value\"\x14\n" +
 	"\x12SetProfileResponse\"'\n" +
 	"\x11GetProfileRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\"\xc4\x02\n" +
@@ -7561,11 +7751,12 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x12has_working_device\x18\x06 \x01(\bR\x10hasWorkingDevice\x12?\n" +
 	"\rreset_expires\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\fresetExpires\x12%\n" +
 	"\x0ecompany_linked\x18\b \x01(\bR\rcompanyLinked\x12'\n" +
-	"\x0fcompany_address\x18\t \x01(\tR\x0ecompanyAddress\"i\n" +
+	"\x0fcompany_address\x18\t \x01(\tR\x0ecompanyAddress\"{\n" +
 	"\x12SetDisabledRequest\x12\x12\n" +
-	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1a\n" +
-	"\bdisabled\x18\x02 \x01(\bR\bdisabled\x12#\n" +
-	"\x04once\x18\x03 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x15\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1f\n" +
+	"\bdisabled\x18\x02 \x01(\bH\x00R\bdisabled\x88\x01\x01\x12#\n" +
+	"\x04once\x18\x03 \x01(\v2\x0f.parley.v1.OnceR\x04onceB\v\n" +
+	"\t_disabled\"\x15\n" +
 	"\x13SetDisabledResponse\"\x1a\n" +
 	"\x18EnableBrowserPushRequest\"\x1b\n" +
 	"\x19EnableBrowserPushResponse\"W\n" +
@@ -7699,7 +7890,7 @@ func file_parley_v1_chat_proto_rawDescGZIP() []byte {
 }
 
 var file_parley_v1_chat_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 110)
+var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 111)
 var file_parley_v1_chat_proto_goTypes = []any{
 	(Scope)(0),                         // 0: parley.v1.Scope
 	(Role)(0),                          // 1: parley.v1.Role
@@ -7745,138 +7936,139 @@ var file_parley_v1_chat_proto_goTypes = []any{
 	(*RoomMember)(nil),                 // 41: parley.v1.RoomMember
 	(*CreateRoomRequest)(nil),          // 42: parley.v1.CreateRoomRequest
 	(*CreateRoomResponse)(nil),         // 43: parley.v1.CreateRoomResponse
-	(*SetRoomRequest)(nil),             // 44: parley.v1.SetRoomRequest
-	(*SetRoomResponse)(nil),            // 45: parley.v1.SetRoomResponse
-	(*DeleteRoomRequest)(nil),          // 46: parley.v1.DeleteRoomRequest
-	(*DeleteRoomResponse)(nil),         // 47: parley.v1.DeleteRoomResponse
-	(*SetRoleRequest)(nil),             // 48: parley.v1.SetRoleRequest
-	(*SetRoleResponse)(nil),            // 49: parley.v1.SetRoleResponse
-	(*ListRoomsRequest)(nil),           // 50: parley.v1.ListRoomsRequest
-	(*ListRoomsResponse)(nil),          // 51: parley.v1.ListRoomsResponse
-	(*RoomSummary)(nil),                // 52: parley.v1.RoomSummary
-	(*GetRoomRequest)(nil),             // 53: parley.v1.GetRoomRequest
-	(*GetRoomResponse)(nil),            // 54: parley.v1.GetRoomResponse
-	(*HistoryRequest)(nil),             // 55: parley.v1.HistoryRequest
-	(*HistoryResponse)(nil),            // 56: parley.v1.HistoryResponse
-	(*ListConversationsRequest)(nil),   // 57: parley.v1.ListConversationsRequest
-	(*Conversation)(nil),               // 58: parley.v1.Conversation
-	(*ListConversationsResponse)(nil),  // 59: parley.v1.ListConversationsResponse
-	(*MarkRequest)(nil),                // 60: parley.v1.MarkRequest
-	(*MarkResponse)(nil),               // 61: parley.v1.MarkResponse
-	(*Report)(nil),                     // 62: parley.v1.Report
-	(*Recipient)(nil),                  // 63: parley.v1.Recipient
-	(*GetReportRequest)(nil),           // 64: parley.v1.GetReportRequest
-	(*GetReportResponse)(nil),          // 65: parley.v1.GetReportResponse
-	(*PreviewReportRequest)(nil),       // 66: parley.v1.PreviewReportRequest
-	(*PreviewReportResponse)(nil),      // 67: parley.v1.PreviewReportResponse
-	(*ListUrgentRequest)(nil),          // 68: parley.v1.ListUrgentRequest
-	(*ListUrgentResponse)(nil),         // 69: parley.v1.ListUrgentResponse
-	(*GetPresenceRequest)(nil),         // 70: parley.v1.GetPresenceRequest
-	(*GetPresenceResponse)(nil),        // 71: parley.v1.GetPresenceResponse
-	(*SetProfileRequest)(nil),          // 72: parley.v1.SetProfileRequest
-	(*SetProfileResponse)(nil),         // 73: parley.v1.SetProfileResponse
-	(*GetProfileRequest)(nil),          // 74: parley.v1.GetProfileRequest
-	(*GetProfileResponse)(nil),         // 75: parley.v1.GetProfileResponse
-	(*Device)(nil),                     // 76: parley.v1.Device
-	(*ConfirmByLinkRequest)(nil),       // 77: parley.v1.ConfirmByLinkRequest
-	(*ConfirmByLinkResponse)(nil),      // 78: parley.v1.ConfirmByLinkResponse
-	(*TestDeviceRequest)(nil),          // 79: parley.v1.TestDeviceRequest
-	(*TestDeviceResponse)(nil),         // 80: parley.v1.TestDeviceResponse
-	(*SearchRequest)(nil),              // 81: parley.v1.SearchRequest
-	(*SearchResponse)(nil),             // 82: parley.v1.SearchResponse
-	(*CreateInvitationRequest)(nil),    // 83: parley.v1.CreateInvitationRequest
-	(*CreateInvitationResponse)(nil),   // 84: parley.v1.CreateInvitationResponse
-	(*ListInvitationsRequest)(nil),     // 85: parley.v1.ListInvitationsRequest
-	(*ListInvitationsResponse)(nil),    // 86: parley.v1.ListInvitationsResponse
-	(*Invitation)(nil),                 // 87: parley.v1.Invitation
-	(*RevokeInvitationRequest)(nil),    // 88: parley.v1.RevokeInvitationRequest
-	(*RevokeInvitationResponse)(nil),   // 89: parley.v1.RevokeInvitationResponse
-	(*ListAccountsRequest)(nil),        // 90: parley.v1.ListAccountsRequest
-	(*ListAccountsResponse)(nil),       // 91: parley.v1.ListAccountsResponse
-	(*Account)(nil),                    // 92: parley.v1.Account
-	(*SetDisabledRequest)(nil),         // 93: parley.v1.SetDisabledRequest
-	(*SetDisabledResponse)(nil),        // 94: parley.v1.SetDisabledResponse
-	(*EnableBrowserPushRequest)(nil),   // 95: parley.v1.EnableBrowserPushRequest
-	(*EnableBrowserPushResponse)(nil),  // 96: parley.v1.EnableBrowserPushResponse
-	(*CreateResetLinkRequest)(nil),     // 97: parley.v1.CreateResetLinkRequest
-	(*CreateResetLinkResponse)(nil),    // 98: parley.v1.CreateResetLinkResponse
-	(*ResetPasswordRequest)(nil),       // 99: parley.v1.ResetPasswordRequest
-	(*ResetPasswordResponse)(nil),      // 100: parley.v1.ResetPasswordResponse
-	(*BeginCompanyLoginRequest)(nil),   // 101: parley.v1.BeginCompanyLoginRequest
-	(*BeginCompanyLoginResponse)(nil),  // 102: parley.v1.BeginCompanyLoginResponse
-	(*FinishCompanyLoginRequest)(nil),  // 103: parley.v1.FinishCompanyLoginRequest
-	(*FinishCompanyLoginResponse)(nil), // 104: parley.v1.FinishCompanyLoginResponse
-	(*CompanyLoginRequest)(nil),        // 105: parley.v1.CompanyLoginRequest
-	(*CompanyLoginResponse)(nil),       // 106: parley.v1.CompanyLoginResponse
-	(*LinkCompanyLoginRequest)(nil),    // 107: parley.v1.LinkCompanyLoginRequest
-	(*LinkCompanyLoginResponse)(nil),   // 108: parley.v1.LinkCompanyLoginResponse
-	nil,                                // 109: parley.v1.Message.AttributesEntry
-	nil,                                // 110: parley.v1.SendRequest.AttributesEntry
-	nil,                                // 111: parley.v1.Report.CountsEntry
-	nil,                                // 112: parley.v1.GetProfileResponse.ItemsEntry
-	(*timestamppb.Timestamp)(nil),      // 113: google.protobuf.Timestamp
+	(*RoomChange)(nil),                 // 44: parley.v1.RoomChange
+	(*SetRoomRequest)(nil),             // 45: parley.v1.SetRoomRequest
+	(*SetRoomResponse)(nil),            // 46: parley.v1.SetRoomResponse
+	(*DeleteRoomRequest)(nil),          // 47: parley.v1.DeleteRoomRequest
+	(*DeleteRoomResponse)(nil),         // 48: parley.v1.DeleteRoomResponse
+	(*SetRoleRequest)(nil),             // 49: parley.v1.SetRoleRequest
+	(*SetRoleResponse)(nil),            // 50: parley.v1.SetRoleResponse
+	(*ListRoomsRequest)(nil),           // 51: parley.v1.ListRoomsRequest
+	(*ListRoomsResponse)(nil),          // 52: parley.v1.ListRoomsResponse
+	(*RoomSummary)(nil),                // 53: parley.v1.RoomSummary
+	(*GetRoomRequest)(nil),             // 54: parley.v1.GetRoomRequest
+	(*GetRoomResponse)(nil),            // 55: parley.v1.GetRoomResponse
+	(*HistoryRequest)(nil),             // 56: parley.v1.HistoryRequest
+	(*HistoryResponse)(nil),            // 57: parley.v1.HistoryResponse
+	(*ListConversationsRequest)(nil),   // 58: parley.v1.ListConversationsRequest
+	(*Conversation)(nil),               // 59: parley.v1.Conversation
+	(*ListConversationsResponse)(nil),  // 60: parley.v1.ListConversationsResponse
+	(*MarkRequest)(nil),                // 61: parley.v1.MarkRequest
+	(*MarkResponse)(nil),               // 62: parley.v1.MarkResponse
+	(*Report)(nil),                     // 63: parley.v1.Report
+	(*Recipient)(nil),                  // 64: parley.v1.Recipient
+	(*GetReportRequest)(nil),           // 65: parley.v1.GetReportRequest
+	(*GetReportResponse)(nil),          // 66: parley.v1.GetReportResponse
+	(*PreviewReportRequest)(nil),       // 67: parley.v1.PreviewReportRequest
+	(*PreviewReportResponse)(nil),      // 68: parley.v1.PreviewReportResponse
+	(*ListUrgentRequest)(nil),          // 69: parley.v1.ListUrgentRequest
+	(*ListUrgentResponse)(nil),         // 70: parley.v1.ListUrgentResponse
+	(*GetPresenceRequest)(nil),         // 71: parley.v1.GetPresenceRequest
+	(*GetPresenceResponse)(nil),        // 72: parley.v1.GetPresenceResponse
+	(*SetProfileRequest)(nil),          // 73: parley.v1.SetProfileRequest
+	(*SetProfileResponse)(nil),         // 74: parley.v1.SetProfileResponse
+	(*GetProfileRequest)(nil),          // 75: parley.v1.GetProfileRequest
+	(*GetProfileResponse)(nil),         // 76: parley.v1.GetProfileResponse
+	(*Device)(nil),                     // 77: parley.v1.Device
+	(*ConfirmByLinkRequest)(nil),       // 78: parley.v1.ConfirmByLinkRequest
+	(*ConfirmByLinkResponse)(nil),      // 79: parley.v1.ConfirmByLinkResponse
+	(*TestDeviceRequest)(nil),          // 80: parley.v1.TestDeviceRequest
+	(*TestDeviceResponse)(nil),         // 81: parley.v1.TestDeviceResponse
+	(*SearchRequest)(nil),              // 82: parley.v1.SearchRequest
+	(*SearchResponse)(nil),             // 83: parley.v1.SearchResponse
+	(*CreateInvitationRequest)(nil),    // 84: parley.v1.CreateInvitationRequest
+	(*CreateInvitationResponse)(nil),   // 85: parley.v1.CreateInvitationResponse
+	(*ListInvitationsRequest)(nil),     // 86: parley.v1.ListInvitationsRequest
+	(*ListInvitationsResponse)(nil),    // 87: parley.v1.ListInvitationsResponse
+	(*Invitation)(nil),                 // 88: parley.v1.Invitation
+	(*RevokeInvitationRequest)(nil),    // 89: parley.v1.RevokeInvitationRequest
+	(*RevokeInvitationResponse)(nil),   // 90: parley.v1.RevokeInvitationResponse
+	(*ListAccountsRequest)(nil),        // 91: parley.v1.ListAccountsRequest
+	(*ListAccountsResponse)(nil),       // 92: parley.v1.ListAccountsResponse
+	(*Account)(nil),                    // 93: parley.v1.Account
+	(*SetDisabledRequest)(nil),         // 94: parley.v1.SetDisabledRequest
+	(*SetDisabledResponse)(nil),        // 95: parley.v1.SetDisabledResponse
+	(*EnableBrowserPushRequest)(nil),   // 96: parley.v1.EnableBrowserPushRequest
+	(*EnableBrowserPushResponse)(nil),  // 97: parley.v1.EnableBrowserPushResponse
+	(*CreateResetLinkRequest)(nil),     // 98: parley.v1.CreateResetLinkRequest
+	(*CreateResetLinkResponse)(nil),    // 99: parley.v1.CreateResetLinkResponse
+	(*ResetPasswordRequest)(nil),       // 100: parley.v1.ResetPasswordRequest
+	(*ResetPasswordResponse)(nil),      // 101: parley.v1.ResetPasswordResponse
+	(*BeginCompanyLoginRequest)(nil),   // 102: parley.v1.BeginCompanyLoginRequest
+	(*BeginCompanyLoginResponse)(nil),  // 103: parley.v1.BeginCompanyLoginResponse
+	(*FinishCompanyLoginRequest)(nil),  // 104: parley.v1.FinishCompanyLoginRequest
+	(*FinishCompanyLoginResponse)(nil), // 105: parley.v1.FinishCompanyLoginResponse
+	(*CompanyLoginRequest)(nil),        // 106: parley.v1.CompanyLoginRequest
+	(*CompanyLoginResponse)(nil),       // 107: parley.v1.CompanyLoginResponse
+	(*LinkCompanyLoginRequest)(nil),    // 108: parley.v1.LinkCompanyLoginRequest
+	(*LinkCompanyLoginResponse)(nil),   // 109: parley.v1.LinkCompanyLoginResponse
+	nil,                                // 110: parley.v1.Message.AttributesEntry
+	nil,                                // 111: parley.v1.SendRequest.AttributesEntry
+	nil,                                // 112: parley.v1.Report.CountsEntry
+	nil,                                // 113: parley.v1.GetProfileResponse.ItemsEntry
+	(*timestamppb.Timestamp)(nil),      // 114: google.protobuf.Timestamp
 }
 var file_parley_v1_chat_proto_depIdxs = []int32{
-	113, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
-	109, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
+	114, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
+	110, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
 	3,   // 2: parley.v1.CreateUserRequest.once:type_name -> parley.v1.Once
 	3,   // 3: parley.v1.DeleteUserRequest.once:type_name -> parley.v1.Once
 	3,   // 4: parley.v1.SendRequest.once:type_name -> parley.v1.Once
-	110, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
+	111, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
 	4,   // 6: parley.v1.InboxResponse.messages:type_name -> parley.v1.Message
 	3,   // 7: parley.v1.AckRequest.once:type_name -> parley.v1.Once
 	4,   // 8: parley.v1.WatchResponse.message:type_name -> parley.v1.Message
 	19,  // 9: parley.v1.WatchResponse.event:type_name -> parley.v1.Event
-	113, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
+	114, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
 	2,   // 11: parley.v1.Event.role:type_name -> parley.v1.RoomRole
 	2,   // 12: parley.v1.Event.previous_role:type_name -> parley.v1.RoomRole
 	40,  // 13: parley.v1.Event.settings:type_name -> parley.v1.RoomSettings
 	0,   // 14: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
-	113, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
+	114, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
 	0,   // 16: parley.v1.Token.scope:type_name -> parley.v1.Scope
-	113, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	114, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
 	26,  // 18: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
 	39,  // 19: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
 	38,  // 20: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
 	37,  // 21: parley.v1.ClusterStatusResponse.round_trips:type_name -> parley.v1.RoundTrip
-	113, // 22: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
+	114, // 22: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
 	1,   // 23: parley.v1.Member.role:type_name -> parley.v1.Role
 	2,   // 24: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
 	40,  // 25: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
 	3,   // 26: parley.v1.CreateRoomRequest.once:type_name -> parley.v1.Once
-	40,  // 27: parley.v1.SetRoomRequest.settings:type_name -> parley.v1.RoomSettings
+	44,  // 27: parley.v1.SetRoomRequest.settings:type_name -> parley.v1.RoomChange
 	3,   // 28: parley.v1.SetRoomRequest.once:type_name -> parley.v1.Once
 	3,   // 29: parley.v1.DeleteRoomRequest.once:type_name -> parley.v1.Once
 	2,   // 30: parley.v1.SetRoleRequest.role:type_name -> parley.v1.RoomRole
 	3,   // 31: parley.v1.SetRoleRequest.once:type_name -> parley.v1.Once
-	52,  // 32: parley.v1.ListRoomsResponse.rooms:type_name -> parley.v1.RoomSummary
+	53,  // 32: parley.v1.ListRoomsResponse.rooms:type_name -> parley.v1.RoomSummary
 	40,  // 33: parley.v1.RoomSummary.settings:type_name -> parley.v1.RoomSettings
 	40,  // 34: parley.v1.GetRoomResponse.settings:type_name -> parley.v1.RoomSettings
 	41,  // 35: parley.v1.GetRoomResponse.members:type_name -> parley.v1.RoomMember
 	4,   // 36: parley.v1.HistoryResponse.messages:type_name -> parley.v1.Message
 	4,   // 37: parley.v1.Conversation.last:type_name -> parley.v1.Message
-	58,  // 38: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
+	59,  // 38: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
 	3,   // 39: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
 	4,   // 40: parley.v1.Report.message:type_name -> parley.v1.Message
-	63,  // 41: parley.v1.Report.recipients:type_name -> parley.v1.Recipient
-	111, // 42: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
-	113, // 43: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
-	62,  // 44: parley.v1.GetReportResponse.report:type_name -> parley.v1.Report
-	62,  // 45: parley.v1.PreviewReportResponse.report:type_name -> parley.v1.Report
-	62,  // 46: parley.v1.ListUrgentResponse.reports:type_name -> parley.v1.Report
+	64,  // 41: parley.v1.Report.recipients:type_name -> parley.v1.Recipient
+	112, // 42: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
+	114, // 43: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
+	63,  // 44: parley.v1.GetReportResponse.report:type_name -> parley.v1.Report
+	63,  // 45: parley.v1.PreviewReportResponse.report:type_name -> parley.v1.Report
+	63,  // 46: parley.v1.ListUrgentResponse.reports:type_name -> parley.v1.Report
 	3,   // 47: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
-	112, // 48: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
-	76,  // 49: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
-	113, // 50: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
+	113, // 48: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
+	77,  // 49: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
+	114, // 50: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
 	4,   // 51: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
-	113, // 52: parley.v1.CreateInvitationResponse.expires:type_name -> google.protobuf.Timestamp
-	87,  // 53: parley.v1.ListInvitationsResponse.invitations:type_name -> parley.v1.Invitation
-	113, // 54: parley.v1.Invitation.expires:type_name -> google.protobuf.Timestamp
+	114, // 52: parley.v1.CreateInvitationResponse.expires:type_name -> google.protobuf.Timestamp
+	88,  // 53: parley.v1.ListInvitationsResponse.invitations:type_name -> parley.v1.Invitation
+	114, // 54: parley.v1.Invitation.expires:type_name -> google.protobuf.Timestamp
 	3,   // 55: parley.v1.RevokeInvitationRequest.once:type_name -> parley.v1.Once
-	92,  // 56: parley.v1.ListAccountsResponse.accounts:type_name -> parley.v1.Account
-	113, // 57: parley.v1.Account.reset_expires:type_name -> google.protobuf.Timestamp
+	93,  // 56: parley.v1.ListAccountsResponse.accounts:type_name -> parley.v1.Account
+	114, // 57: parley.v1.Account.reset_expires:type_name -> google.protobuf.Timestamp
 	3,   // 58: parley.v1.SetDisabledRequest.once:type_name -> parley.v1.Once
-	113, // 59: parley.v1.CreateResetLinkResponse.expires:type_name -> google.protobuf.Timestamp
+	114, // 59: parley.v1.CreateResetLinkResponse.expires:type_name -> google.protobuf.Timestamp
 	3,   // 60: parley.v1.ResetPasswordRequest.once:type_name -> parley.v1.Once
 	5,   // 61: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
 	7,   // 62: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
@@ -7893,35 +8085,35 @@ var file_parley_v1_chat_proto_depIdxs = []int32{
 	31,  // 73: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
 	33,  // 74: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
 	42,  // 75: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
-	44,  // 76: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
-	46,  // 77: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
-	48,  // 78: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
-	50,  // 79: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
-	53,  // 80: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
-	55,  // 81: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
-	81,  // 82: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
-	57,  // 83: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
-	70,  // 84: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
-	60,  // 85: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
-	64,  // 86: parley.v1.ChatService.GetReport:input_type -> parley.v1.GetReportRequest
-	66,  // 87: parley.v1.ChatService.PreviewReport:input_type -> parley.v1.PreviewReportRequest
-	68,  // 88: parley.v1.ChatService.ListUrgent:input_type -> parley.v1.ListUrgentRequest
-	72,  // 89: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
-	74,  // 90: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
-	79,  // 91: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
-	77,  // 92: parley.v1.ChatService.ConfirmByLink:input_type -> parley.v1.ConfirmByLinkRequest
-	83,  // 93: parley.v1.ChatService.CreateInvitation:input_type -> parley.v1.CreateInvitationRequest
-	85,  // 94: parley.v1.ChatService.ListInvitations:input_type -> parley.v1.ListInvitationsRequest
-	88,  // 95: parley.v1.ChatService.RevokeInvitation:input_type -> parley.v1.RevokeInvitationRequest
-	90,  // 96: parley.v1.ChatService.ListAccounts:input_type -> parley.v1.ListAccountsRequest
-	93,  // 97: parley.v1.ChatService.SetDisabled:input_type -> parley.v1.SetDisabledRequest
-	95,  // 98: parley.v1.ChatService.EnableBrowserPush:input_type -> parley.v1.EnableBrowserPushRequest
-	97,  // 99: parley.v1.ChatService.CreateResetLink:input_type -> parley.v1.CreateResetLinkRequest
-	99,  // 100: parley.v1.ChatService.ResetPassword:input_type -> parley.v1.ResetPasswordRequest
-	101, // 101: parley.v1.ChatService.BeginCompanyLogin:input_type -> parley.v1.BeginCompanyLoginRequest
-	103, // 102: parley.v1.ChatService.FinishCompanyLogin:input_type -> parley.v1.FinishCompanyLoginRequest
-	105, // 103: parley.v1.ChatService.CompanyLogin:input_type -> parley.v1.CompanyLoginRequest
-	107, // 104: parley.v1.ChatService.LinkCompanyLogin:input_type -> parley.v1.LinkCompanyLoginRequest
+	45,  // 76: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
+	47,  // 77: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
+	49,  // 78: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
+	51,  // 79: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
+	54,  // 80: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
+	56,  // 81: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
+	82,  // 82: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
+	58,  // 83: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
+	71,  // 84: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
+	61,  // 85: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
+	65,  // 86: parley.v1.ChatService.GetReport:input_type -> parley.v1.GetReportRequest
+	67,  // 87: parley.v1.ChatService.PreviewReport:input_type -> parley.v1.PreviewReportRequest
+	69,  // 88: parley.v1.ChatService.ListUrgent:input_type -> parley.v1.ListUrgentRequest
+	73,  // 89: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
+	75,  // 90: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
+	80,  // 91: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
+	78,  // 92: parley.v1.ChatService.ConfirmByLink:input_type -> parley.v1.ConfirmByLinkRequest
+	84,  // 93: parley.v1.ChatService.CreateInvitation:input_type -> parley.v1.CreateInvitationRequest
+	86,  // 94: parley.v1.ChatService.ListInvitations:input_type -> parley.v1.ListInvitationsRequest
+	89,  // 95: parley.v1.ChatService.RevokeInvitation:input_type -> parley.v1.RevokeInvitationRequest
+	91,  // 96: parley.v1.ChatService.ListAccounts:input_type -> parley.v1.ListAccountsRequest
+	94,  // 97: parley.v1.ChatService.SetDisabled:input_type -> parley.v1.SetDisabledRequest
+	96,  // 98: parley.v1.ChatService.EnableBrowserPush:input_type -> parley.v1.EnableBrowserPushRequest
+	98,  // 99: parley.v1.ChatService.CreateResetLink:input_type -> parley.v1.CreateResetLinkRequest
+	100, // 100: parley.v1.ChatService.ResetPassword:input_type -> parley.v1.ResetPasswordRequest
+	102, // 101: parley.v1.ChatService.BeginCompanyLogin:input_type -> parley.v1.BeginCompanyLoginRequest
+	104, // 102: parley.v1.ChatService.FinishCompanyLogin:input_type -> parley.v1.FinishCompanyLoginRequest
+	106, // 103: parley.v1.ChatService.CompanyLogin:input_type -> parley.v1.CompanyLoginRequest
+	108, // 104: parley.v1.ChatService.LinkCompanyLogin:input_type -> parley.v1.LinkCompanyLoginRequest
 	35,  // 105: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
 	6,   // 106: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
 	8,   // 107: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
@@ -7938,35 +8130,35 @@ var file_parley_v1_chat_proto_depIdxs = []int32{
 	32,  // 118: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
 	34,  // 119: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
 	43,  // 120: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
-	45,  // 121: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
-	47,  // 122: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
-	49,  // 123: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
-	51,  // 124: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
-	54,  // 125: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
-	56,  // 126: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
-	82,  // 127: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
-	59,  // 128: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
-	71,  // 129: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
-	61,  // 130: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
-	65,  // 131: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
-	67,  // 132: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
-	69,  // 133: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
-	73,  // 134: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
-	75,  // 135: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
-	80,  // 136: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
-	78,  // 137: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
-	84,  // 138: parley.v1.ChatService.CreateInvitation:output_type -> parley.v1.CreateInvitationResponse
-	86,  // 139: parley.v1.ChatService.ListInvitations:output_type -> parley.v1.ListInvitationsResponse
-	89,  // 140: parley.v1.ChatService.RevokeInvitation:output_type -> parley.v1.RevokeInvitationResponse
-	91,  // 141: parley.v1.ChatService.ListAccounts:output_type -> parley.v1.ListAccountsResponse
-	94,  // 142: parley.v1.ChatService.SetDisabled:output_type -> parley.v1.SetDisabledResponse
-	96,  // 143: parley.v1.ChatService.EnableBrowserPush:output_type -> parley.v1.EnableBrowserPushResponse
-	98,  // 144: parley.v1.ChatService.CreateResetLink:output_type -> parley.v1.CreateResetLinkResponse
-	100, // 145: parley.v1.ChatService.ResetPassword:output_type -> parley.v1.ResetPasswordResponse
-	102, // 146: parley.v1.ChatService.BeginCompanyLogin:output_type -> parley.v1.BeginCompanyLoginResponse
-	104, // 147: parley.v1.ChatService.FinishCompanyLogin:output_type -> parley.v1.FinishCompanyLoginResponse
-	106, // 148: parley.v1.ChatService.CompanyLogin:output_type -> parley.v1.CompanyLoginResponse
-	108, // 149: parley.v1.ChatService.LinkCompanyLogin:output_type -> parley.v1.LinkCompanyLoginResponse
+	46,  // 121: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
+	48,  // 122: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
+	50,  // 123: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
+	52,  // 124: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
+	55,  // 125: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
+	57,  // 126: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
+	83,  // 127: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
+	60,  // 128: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
+	72,  // 129: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
+	62,  // 130: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
+	66,  // 131: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
+	68,  // 132: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
+	70,  // 133: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
+	74,  // 134: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
+	76,  // 135: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
+	81,  // 136: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
+	79,  // 137: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
+	85,  // 138: parley.v1.ChatService.CreateInvitation:output_type -> parley.v1.CreateInvitationResponse
+	87,  // 139: parley.v1.ChatService.ListInvitations:output_type -> parley.v1.ListInvitationsResponse
+	90,  // 140: parley.v1.ChatService.RevokeInvitation:output_type -> parley.v1.RevokeInvitationResponse
+	92,  // 141: parley.v1.ChatService.ListAccounts:output_type -> parley.v1.ListAccountsResponse
+	95,  // 142: parley.v1.ChatService.SetDisabled:output_type -> parley.v1.SetDisabledResponse
+	97,  // 143: parley.v1.ChatService.EnableBrowserPush:output_type -> parley.v1.EnableBrowserPushResponse
+	99,  // 144: parley.v1.ChatService.CreateResetLink:output_type -> parley.v1.CreateResetLinkResponse
+	101, // 145: parley.v1.ChatService.ResetPassword:output_type -> parley.v1.ResetPasswordResponse
+	103, // 146: parley.v1.ChatService.BeginCompanyLogin:output_type -> parley.v1.BeginCompanyLoginResponse
+	105, // 147: parley.v1.ChatService.FinishCompanyLogin:output_type -> parley.v1.FinishCompanyLoginResponse
+	107, // 148: parley.v1.ChatService.CompanyLogin:output_type -> parley.v1.CompanyLoginResponse
+	109, // 149: parley.v1.ChatService.LinkCompanyLogin:output_type -> parley.v1.LinkCompanyLoginResponse
 	36,  // 150: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
 	106, // [106:151] is the sub-list for method output_type
 	61,  // [61:106] is the sub-list for method input_type
@@ -7980,13 +8172,17 @@ func file_parley_v1_chat_proto_init() {
 	if File_parley_v1_chat_proto != nil {
 		return
 	}
+	file_parley_v1_chat_proto_msgTypes[41].OneofWrappers = []any{}
+	file_parley_v1_chat_proto_msgTypes[46].OneofWrappers = []any{}
+	file_parley_v1_chat_proto_msgTypes[70].OneofWrappers = []any{}
+	file_parley_v1_chat_proto_msgTypes[91].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_parley_v1_chat_proto_rawDesc), len(file_parley_v1_chat_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   110,
+			NumMessages:   111,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -230,8 +230,9 @@ type ChatServiceClient interface {
 	// "by". To write in the room, Send to its name.
 	// Errors: NAME_TAKEN, BAD_NAME, BAD_TEXT, NO_SUCH_USER.
 	CreateRoom(ctx context.Context, in *CreateRoomRequest, opts ...grpc.CallOption) (*CreateRoomResponse, error)
-	// SetRoom replaces the settings of a room. That needs a moderator, unless only the topic differs:
-	// see RoomSettings.members_manage. Errors: NO_SUCH_USER, PERMISSION_DENIED, BAD_TEXT.
+	// SetRoom changes the given settings of a room in one step, and leaves the others as they are. That
+	// needs a moderator, unless only the topic changes: see RoomSettings.members_manage. Errors:
+	// NO_SUCH_USER, PERMISSION_DENIED, BAD_TEXT.
 	SetRoom(ctx context.Context, in *SetRoomRequest, opts ...grpc.CallOption) (*SetRoomResponse, error)
 	// DeleteRoom deletes a room and its messages. Errors: NO_SUCH_USER, PERMISSION_DENIED.
 	DeleteRoom(ctx context.Context, in *DeleteRoomRequest, opts ...grpc.CallOption) (*DeleteRoomResponse, error)
@@ -861,8 +862,9 @@ type ChatServiceServer interface {
 	// "by". To write in the room, Send to its name.
 	// Errors: NAME_TAKEN, BAD_NAME, BAD_TEXT, NO_SUCH_USER.
 	CreateRoom(context.Context, *CreateRoomRequest) (*CreateRoomResponse, error)
-	// SetRoom replaces the settings of a room. That needs a moderator, unless only the topic differs:
-	// see RoomSettings.members_manage. Errors: NO_SUCH_USER, PERMISSION_DENIED, BAD_TEXT.
+	// SetRoom changes the given settings of a room in one step, and leaves the others as they are. That
+	// needs a moderator, unless only the topic changes: see RoomSettings.members_manage. Errors:
+	// NO_SUCH_USER, PERMISSION_DENIED, BAD_TEXT.
 	SetRoom(context.Context, *SetRoomRequest) (*SetRoomResponse, error)
 	// DeleteRoom deletes a room and its messages. Errors: NO_SUCH_USER, PERMISSION_DENIED.
 	DeleteRoom(context.Context, *DeleteRoomRequest) (*DeleteRoomResponse, error)

@@ -415,7 +415,7 @@ func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 		r, err := showRoom(ctx, c, cmd.target, c.currentUser())
 		if err == nil && cmd.text != "" {
 			r.Settings.Topic = cmd.text
-			_, err = c.session.Do(ctx, parley.SetRoom{Name: cmd.target, By: c.currentUser(), Settings: r.Settings})
+			_, err = c.session.Do(ctx, parley.SetRoom{Name: cmd.target, By: c.currentUser(), Change: parley.RoomChange{Topic: &cmd.text}})
 		}
 		if err != nil {
 			return "", err

@@ -47,7 +47,7 @@ func TestChatShowsChangesOfTheOpenRoom(t *testing.T) {
 	<-shown
 	do(parley.SetRole{Room: "#other", By: "bob", Role: parley.RoomMember},
 		parley.SetRole{Room: "#ops", By: "bob", Role: parley.RoomMember},
-		parley.SetRoom{Name: "#ops", By: "ann", Settings: parley.RoomSettings{Topic: "disks"}},
+		parley.SetRoom{Name: "#ops", By: "ann", Change: parley.RoomChange{Topic: new("disks")}},
 		parley.SetRole{Room: "#ops", By: "ann", User: "bob"})
 	for _, want := range []string{"Bob joined #Ops", "ann set the topic of #Ops: disks", "ann removed Bob from #Ops"} {
 		if got := <-shown; got != want {

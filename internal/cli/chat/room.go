@@ -76,57 +76,59 @@ func (s *roomSettings) addFlags(cmd *cobra.Command) {
 		"`number` of days after which a message is deleted, in effect at most 36500 (0 = no age limit)")
 }
 
-// apply returns old with the changes from those flags that were set explicitly.
-func (s *roomSettings) apply(cmd *cobra.Command, old parley.RoomSettings) (parley.RoomSettings, error) {
+// parseChange returns the settings whose flags were set explicitly.
+func (s *roomSettings) parseChange(cmd *cobra.Command) (parley.RoomChange, error) {
+	var change parley.RoomChange
 	f := cmd.Flags()
 	if f.Changed("topic") {
-		old.Topic = s.topic
+		change.Topic = new(s.topic)
 	}
 	if f.Changed("hidden") {
-		old.Hidden = s.hidden
+		change.Hidden = new(s.hidden)
 	}
 	if f.Changed("moderated") {
-		old.Moderated = s.moderated
+		change.Moderated = new(s.moderated)
 	}
 	if f.Changed("members-manage") {
-		old.MembersManage = s.membersManage
+		change.MembersManage = new(s.membersManage)
 	}
 	if f.Changed("retention-messages") {
-		old.RetentionMessages = s.retentionMessages
+		change.RetentionMessages = new(s.retentionMessages)
 	}
 	if f.Changed("retention-days") {
-		old.RetentionDays = s.retentionDays
+		change.RetentionDays = new(s.retentionDays)
 	}
 	if f.Changed("on-call") {
-		old.OnCall = s.onCall
+		change.OnCall = new(s.onCall)
 	}
 	if f.Changed("escalate-after") {
 		if s.escalateAfter != 0 && s.escalateAfter < time.Second || s.escalateAfter >= parley.UrgentFor {
-			return old, cli.Usagef("--escalate-after: %v must be at least 1s and less than %v, or 0 for never", s.escalateAfter, parley.UrgentFor)
+			return change, cli.Usagef("--escalate-after: %v must be at least 1s and less than %v, or 0 for never", s.escalateAfter, parley.UrgentFor)
 		}
-		old.EscalateAfter, old.NoEscalation = uint32(s.escalateAfter/time.Second), s.escalateAfter == 0
+		change.EscalateAfter = new(uint32(s.escalateAfter / time.Second))
+		change.NoEscalation = new(s.escalateAfter == 0)
 	}
 	if f.Changed("join") {
 		if s.join != "open" && s.join != "invite" {
-			return old, cli.Usagef("--join: %q is neither open nor invite", s.join)
+			return change, cli.Usagef("--join: %q is neither open nor invite", s.join)
 		}
-		old.InviteOnly = s.join == "invite"
+		change.InviteOnly = new(s.join == "invite")
 	}
-	for flag, moderatorsOnly := range map[string]*bool{
-		"mention-all": &old.ModeratorsMentionAll,
-		"send-urgent": &old.ModeratorsUrgent,
-		"set-topic":   &old.ModeratorsTopic,
+	for flag, moderatorsOnly := range map[string]**bool{
+		"mention-all": &change.ModeratorsMentionAll,
+		"send-urgent": &change.ModeratorsUrgent,
+		"set-topic":   &change.ModeratorsTopic,
 	} {
 		if !f.Changed(flag) {
 			continue
 		}
 		who := f.Lookup(flag).Value.String()
 		if who != "members" && who != "moderators" {
-			return old, cli.Usagef("--%s: %q is neither members nor moderators", flag, who)
+			return change, cli.Usagef("--%s: %q is neither members nor moderators", flag, who)
 		}
-		*moderatorsOnly = who == "moderators"
+		*moderatorsOnly = new(who == "moderators")
 	}
-	return old, nil
+	return change, nil
 }
 
 func newRoomCreateCmd(a *cli.App) *cobra.Command {
@@ -137,10 +139,11 @@ func newRoomCreateCmd(a *cli.App) *cobra.Command {
 		Example: "  parley room create '#ops' --topic 'disks and so on' --user ann",
 		Args:    cli.ExactArgs(cli.RoomArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			settings, err := s.apply(cmd, parley.RoomSettings{})
+			change, err := s.parseChange(cmd)
 			if err != nil {
 				return err
 			}
+			settings := change.Apply(parley.RoomSettings{})
 			return q.RunAsUser(cmd, func(ctx context.Context, c *client.Client, session cli.Session) error {
 				_, err := session.Do(ctx, parley.CreateRoom{Name: args[0], By: q.Login.User, Settings: settings})
 				if err == nil && s.onCall != "" {
@@ -168,15 +171,15 @@ func newRoomSetCmd(a *cli.App) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				settings, err := s.apply(cmd, room.Settings)
+				change, err := s.parseChange(cmd)
 				if err != nil {
 					return err
 				}
-				_, err = session.Do(ctx, parley.SetRoom{Name: args[0], By: q.Login.User, Settings: settings})
+				_, err = session.Do(ctx, parley.SetRoom{Name: args[0], By: q.Login.User, Change: change})
 				if err == nil && s.onCall != "" {
 					warnIfUnreachable(ctx, q, c, s.onCall)
 				}
-				if err == nil && settings.Moderated && !room.Settings.Moderated {
+				if err == nil && s.moderated && !room.Settings.Moderated {
 					warnOfSilencedWebhooks(ctx, q, c, room)
 				}
 				return q.PrintResult(err, map[string]any{"room": args[0]}, "changed %s", cli.Escape(args[0]))

@@ -259,7 +259,7 @@ func TestPolicyLimitsStaleReads(t *testing.T) {
 		c.wantRefusal("beyond the age", parley.ReasonStateTooOld)
 
 		c.start(c.others(c.last)...)
-		c.must(parley.SetPolicy{Policy: parley.Policy{StaleAge: parley.NoStaleReads}})
+		c.must(parley.SetPolicy{Change: parley.Policy{StaleAge: parley.NoStaleReads}.AsChange()})
 		c.wantRefusal("turned off, with a majority", "")
 		c.restartAlone()
 		c.wantRefusal("turned off", parley.ReasonStaleReadsDisabled)

@@ -178,8 +178,7 @@ export async function joinOrCreateRoom(room) {
  * @param {RoomSettings} changes the other settings stay
  */
 export async function changeSettings(name, changes) {
-  const { settings } = await call('GetRoom', { name, by: login.user });
-  await call('SetRoom', { name, by: login.user, settings: { ...settings, ...changes } });
+  await call('SetRoom', { name, by: login.user, settings: changes });
 }
 
 /**

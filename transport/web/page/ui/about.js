@@ -233,19 +233,32 @@ function drawPaging({ name, settings: { onCall }, pages, showsPreview }) {
 /** @param {Room} room */
 const namesOfMembers = room => room.members.filter(member => isMember(member.role)).map(member => member.user).sort();
 
+/**
+ * Returns the settings that the user has edited in a form. Sending the others, too, would undo what somebody else
+ * has changed since the form was drawn.
+ * @param {Record<string, any>} shown the settings in the form at first; a missing one is '', false or 0
+ * @param {RoomSettings} submitted
+ * @returns {RoomSettings}
+ */
+const editedSettings = (shown, submitted) =>
+  Object.fromEntries(Object.entries(submitted).filter(([key, value]) => key in shown ? value !== shown[key] : value));
+
 /** @param {{name: string, settings: RoomSettings, members: string[]}} data */
 function drawPagingForm({ name, settings, members }) {
   const { onCall = '', escalateAfterSeconds = DEFAULT_ESCALATION_SECONDS, noEscalation } = settings;
+  const minutes = noEscalation ? 0 : escalateAfterSeconds / 60;
   /** @param {Record<string, string>} values */
   const submit = async values => {
     const seconds = Math.round(Number(values.minutes) * 60);
-    await changeSettings(name, { onCall: values.onCall, escalateAfterSeconds: seconds, noEscalation: !seconds });
+    await changeSettings(name, {
+      ...values.onCall !== onCall && { onCall: values.onCall },
+      ...Number(values.minutes) !== minutes && { escalateAfterSeconds: seconds, noEscalation: !seconds },
+    });
     onCallSetIn = name;
     draw();
   };
   const options = ['', ...members]
     .map(value => make('option', { value, selected: value === onCall }, value || 'Nobody'));
-  const minutes = noEscalation ? 0 : escalateAfterSeconds / 60;
   return disclosure('Set who is on call', form(submit,
     make('label', {}, 'On call', make('select', { name: 'onCall' }, options)),
     field('Minutes until everybody is notified (0: never)', {
@@ -277,11 +290,11 @@ function drawSettingsForm({ name, settings, owns }) {
   const retentionField = (label, key, placeholder) =>
     field(label, { name: key, type: 'number', min: 0, value: settings[key] ?? '', placeholder });
   /** @type {import('./dom.js').Submit} */
-  const submit = values => changeSettings(name, {
+  const submit = values => changeSettings(name, editedSettings(settings, {
     topic: values.topic,
     ...owns && { retentionMessages: Number(values.retentionMessages), retentionDays: Number(values.retentionDays) },
     ...Object.fromEntries(SWITCHES.map(([key]) => [key, key in values])),
-  });
+  }));
   return disclosure('Settings', form(submit,
     topicField(settings.topic),
     owns && retentionField('Retention in messages', 'retentionMessages', 'As many as possible'),
