@@ -31,7 +31,7 @@ func TestReasonOfFallsBackToCode(t *testing.T) {
 	}
 }
 
-// The constants in reason.go are distinct and spell their values, and docs/api.md lists exactly these.
+// The constants in reason.go are distinct and spell their values, and docs/reasons.md lists exactly these.
 func TestDocsListAllReasons(t *testing.T) {
 	find := func(file, pattern string) [][]string {
 		text, err := os.ReadFile(file)
@@ -48,22 +48,22 @@ func TestDocsListAllReasons(t *testing.T) {
 		}
 		declared = append(declared, value)
 	}
-	for _, m := range find("docs/api.md", "(?m)^\\| `([A-Z_]+)` \\| `([A-Z0-9_]+)` \\| .+ \\|$") {
+	for _, m := range find("docs/reasons.md", "(?m)^\\| `([A-Z_]+)` \\| `([A-Z0-9_]+)` \\| .+ \\|$") {
 		class, reason := m[1], m[2]
 		if _, ok := parley.CodeNamed(class); !ok {
-			t.Errorf("docs/api.md gives %s the unknown class %s", reason, class)
+			t.Errorf("docs/reasons.md gives %s the unknown class %s", reason, class)
 		}
 		if !slices.Contains(declared, reason) {
-			t.Errorf("docs/api.md lists %s, which is no constant", reason)
+			t.Errorf("docs/reasons.md lists %s, which is no constant", reason)
 		}
 		listed = append(listed, reason)
 	}
 	for _, reason := range declared {
 		if !slices.Contains(listed, reason) {
-			t.Errorf("docs/api.md does not list %s", reason)
+			t.Errorf("docs/reasons.md does not list %s", reason)
 		}
 	}
 	if len(declared) == 0 || len(declared) != len(listed) {
-		t.Errorf("%d constants, and %d rows in docs/api.md", len(declared), len(listed))
+		t.Errorf("%d constants, and %d rows in docs/reasons.md", len(declared), len(listed))
 	}
 }

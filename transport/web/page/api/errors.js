@@ -5,7 +5,7 @@ export class Refusal extends Error {
   /** @param {CallError} error */
   constructor(error) {
     super(error.message);
-    /** The group of causes, such as PERMISSION_DENIED. docs/api.md lists classes and reasons. */
+    /** The group of causes, such as PERMISSION_DENIED. docs/reasons.md lists classes and reasons. */
     this.class = error.class ?? '';
     /** The exact cause, such as DISK_FULL. */
     this.reason = error.reason ?? '';
