@@ -94,6 +94,9 @@ func (g *Gateway) unary(ctx context.Context, in any, _ *grpc.UnaryServerInfo, ha
 	if err := g.identify(ctx, c); err != nil {
 		return nil, err
 	}
+	if err := c.caller.fillUser(in); err != nil {
+		return nil, err
+	}
 	return handle(ctx, in)
 }
 
@@ -155,6 +158,7 @@ func (r budgetedStream) RecvMsg(m any) error {
 	err := r.ServerStream.RecvMsg(m)
 	if err == nil && strings.HasPrefix(r.call.method, "/parley.") {
 		r.call.arrived()
+		err = r.call.caller.fillUser(m)
 	}
 	return err
 }

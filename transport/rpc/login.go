@@ -15,6 +15,7 @@ import (
 
 // caller is the identity behind calls: one login, or all anonymous clients at one address.
 type caller struct {
+	user     string // who has logged in; "" for anonymous clients
 	svc      parley.Service
 	sessions sessions // for commands without a Once
 }
@@ -47,7 +48,7 @@ func (c *callers) login(ctx context.Context, who parley.Credentials) (*caller, e
 		return nil, newStatus(parley.CodeUnsupported, "this node has no logins")
 	}
 	who.Address = SourceOf(ctx).QuotaKey()
-	svc, _, err := c.g.cfg.Login(ctx, who)
+	svc, id, err := c.g.cfg.Login(ctx, who)
 	switch {
 	case parley.CodeOf(err) == parley.CodeNoSuchUser: // as a class, it would look like the result of a retried command
 		unknown := parley.Errorf(parley.CodeUnauthenticated, "%s", detail(err))
@@ -57,18 +58,18 @@ func (c *callers) login(ctx context.Context, who parley.Credentials) (*caller, e
 	case who.Password == "" && who.Token == "": // a name alone proves nothing
 		return c.anonymous(ctx), nil
 	}
-	return c.get(svc, func() parley.Service { return svc }, 1), nil
+	return c.get(svc, id.User, func() parley.Service { return svc }, 1), nil
 }
 
 // anonymous returns the caller for a client without a login. Each address has its own sessions, so
 // that one client's commands cannot delay those of the others.
 func (c *callers) anonymous(ctx context.Context) *caller {
 	address := SourceOf(ctx).QuotaKey()
-	return c.get(address, func() parley.Service { return c.g.cfg.Service(address) }, anonymousSessions)
+	return c.get(address, "", func() parley.Service { return c.g.cfg.Service(address) }, anonymousSessions)
 }
 
 // get returns the cached caller for key, or creates one with n sessions.
-func (c *callers) get(key any, service func() parley.Service, n int) *caller {
+func (c *callers) get(key any, user string, service func() parley.Service, n int) *caller {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if known := c.all[key]; known != nil {
@@ -81,7 +82,7 @@ func (c *callers) get(key any, service func() parley.Service, n int) *caller {
 		delete(c.all, k)
 	}
 	svc := service()
-	c.all[key] = &caller{svc, newSessions(svc, n)}
+	c.all[key] = &caller{user, svc, newSessions(svc, n)}
 	return c.all[key]
 }
 

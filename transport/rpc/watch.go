@@ -137,6 +137,9 @@ func (w *watch) begin(client Watcher) (err error) {
 		return err
 	}
 	c.arrived() // after the login, so that the time limit covers it
+	if err := c.caller.fillUser(&w.in); err != nil {
+		return err
+	}
 	if w.After, err = parseMessageID(w.in.GetAfter()); err != nil || client.Begin == nil {
 		return err
 	}

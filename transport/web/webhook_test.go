@@ -219,6 +219,7 @@ func TestWhatMakesAPostUrgent(t *testing.T) {
 		{"?urgent", "", "down", true},
 		{"?urgent=true", "", `{"text":"down"}`, true},
 		{"?urgent=false", "", "down", false},
+		{"?urgent=off", "", "down", false},
 		{"?urgent=critical", "", "down", true},
 		{"", "urgent", "down", true},
 		{"", "5", "down", true},
