@@ -33,7 +33,7 @@ func (c *chat) IssueToken(ctx context.Context, in *parleyv1.IssueTokenRequest) (
 	case parleyv1.Scope_SCOPE_READ_ONLY:
 		t.Scope = parley.ScopeRead
 	default:
-		return nil, newStatus(parley.CodeBadRequest, "unknown scope")
+		return nil, refuseEnum("scope", in.GetScope())
 	}
 	if in.GetExpires() != nil {
 		t.Expires = in.GetExpires().AsTime()

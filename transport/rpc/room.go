@@ -109,7 +109,7 @@ func (c *chat) SetRole(ctx context.Context, in *parleyv1.SetRoleRequest) (*parle
 	}
 	role, known := fromRole(in.GetRole())
 	if !known {
-		return nil, newStatus(parley.CodeBadRequest, "this role is unknown")
+		return nil, refuseEnum("role", in.GetRole())
 	}
 	cmd := parley.SetRole{Room: in.GetRoom(), By: in.GetBy(), User: in.GetUser(), Role: role}
 	_, err := c.g.do(ctx, cmd, in.GetOnce())

@@ -132,9 +132,22 @@ func (g *Gateway) readBody(ctx context.Context, w http.ResponseWriter, r *http.R
 func decode(b []byte, in proto.Message) error {
 	if err := protojson.Unmarshal(b, in); err != nil {
 		text := strings.ReplaceAll(err.Error(), "\u00a0", " ") // protojson deliberately randomizes its spaces
-		return errors.New("the request is not valid: " + strings.TrimPrefix(text, "proto: "))
+		return errors.New("the request is not valid: " + strings.TrimPrefix(text, "proto: ") + suggestEnumValues(text, in))
 	}
 	return nil
+}
+
+// suggestEnumValues returns the valid values if an error of protojson is about an enum field of the
+// request, and otherwise "". Only the text of such an error identifies the field.
+func suggestEnumValues(errorText string, in proto.Message) string {
+	fields := in.ProtoReflect().Descriptor().Fields()
+	for i := range fields.Len() {
+		field := fields.Get(i)
+		if field.Enum() != nil && strings.Contains(errorText, "enum field "+field.JSONName()+":") {
+			return "; use one of " + rpc.ListEnumValues(field.Enum())
+		}
+	}
+	return ""
 }
 
 // encode returns a message as a line of JSON.
