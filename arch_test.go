@@ -275,6 +275,7 @@ func listImports(t *testing.T) map[string][]string {
 // names are folded only by package name.
 func foldsText() map[string]string {
 	return map[string]string{
+		"attributes.go":                         "truth values",
 		"transport/irc/urgent.go":               "the word that confirms",
 		"internal/acme/plan.go":                 "domain names",
 		"internal/cli/cluster/init.go":          "domain names",

@@ -33,9 +33,11 @@ const (
 	// An edit replaces the value, or removes it.
 	AttrAlert = "alert"
 
-	// AttrUrgent, with any value, makes the message urgent: until somebody confirms it, it notifies every
+	// AttrUrgent, set to "true", makes the message urgent: until somebody confirms it, it notifies every
 	// minute. In a room, it notifies those whom it names with an @, or else the member who is on call, or
 	// else all members. See [RoomSettings] for the escalation, and [Report]. The sender needs a login.
+	// The cluster drops a value that [ParseFlag] reads as off. Any other value counts as "true", because a
+	// missed page is worse than a needless one.
 	AttrUrgent = "urgent"
 
 	// Only the cluster sets these. It ignores them in a new message.
@@ -158,7 +160,26 @@ func (a Attributes) IsText() bool {
 }
 
 // Urgent reports whether the message asks to be confirmed; see [AttrUrgent].
-func (a Attributes) Urgent() bool { return a.Get(AttrUrgent) != "" }
+func (a Attributes) Urgent() bool {
+	value := a.Get(AttrUrgent)
+	if on, known := ParseFlag(value); known {
+		return on
+	}
+	return value != ""
+}
+
+// ParseFlag reads a truth value in an attribute or a URL, without regard to case. "true", "t",
+// "yes", "y", "on" and "1" are on. "false", "f", "no", "n", "off" and "0" are off, and so are "null" and
+// "none", which scripts print for a missing value. For any other text, both results are false.
+func ParseFlag(value string) (on, known bool) {
+	switch strings.ToLower(strings.TrimSpace(value)) {
+	case "true", "t", "yes", "y", "on", "1":
+		return true, true
+	case "false", "f", "no", "n", "off", "0", "null", "none":
+		return false, true
+	}
+	return false, false
+}
 
 // IsSystem reports whether the cluster itself has written the message; see [AttrSystem].
 func (a Attributes) IsSystem() bool { return a.Get(AttrSystem) != "" }

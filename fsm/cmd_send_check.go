@@ -107,6 +107,9 @@ func loggedAttributes(c parley.Send, file *ReplicatedFile) parley.Attributes {
 
 		parley.AttrAddedMentions: "",
 	}
+	if !c.Attributes.Urgent() {
+		changes[parley.AttrUrgent] = "" // drops a value such as "false", so that readers need not parse it
+	}
 	return c.Attributes.With(addFileAttributes(changes, file))
 }
 

@@ -11,7 +11,6 @@ import (
 	"mime"
 	"net/http"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
@@ -51,11 +50,16 @@ func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// allowStale returns r with a context that allows stale reads, if its URL has the parameter "stale"
-// without a value, or with a true one such as 1.
-func allowStale(r *http.Request) *http.Request {
+// hasFlag reports whether the URL has this parameter without a value, or with a true one such as 1.
+func hasFlag(r *http.Request, name string) bool {
 	query := r.URL.Query()
-	if on, _ := strconv.ParseBool(cmp.Or(query.Get("stale"), "true")); !on || !query.Has("stale") {
+	on, _ := parley.ParseFlag(cmp.Or(query.Get(name), "true"))
+	return on && query.Has(name)
+}
+
+// allowStale returns r with a context that allows stale reads, if its URL has the flag "stale".
+func allowStale(r *http.Request) *http.Request {
+	if !hasFlag(r, "stale") {
 		return r
 	}
 	ctx, _ := parley.WithStale(r.Context())

@@ -106,7 +106,7 @@ func (g *Gateway) upload(w http.ResponseWriter, r *http.Request, files parley.Fi
 	}
 	var f parley.File
 	store := func(ctx context.Context) { f, err = files.Upload(ctx, u) }
-	if query.Has("progress") {
+	if hasFlag(r, "progress") {
 		body.during(r.Context(), store)
 	} else {
 		store(r.Context())
@@ -150,7 +150,7 @@ func (g *Gateway) download(w http.ResponseWriter, r *http.Request, files parley.
 		return err
 	}
 	content := io.NewSectionReader(stored, 0, f.Size)
-	preview := r.URL.Query().Has("preview")
+	preview := hasFlag(r, "preview")
 	if preview {
 		if f.Preview == 0 {
 			return parley.Errorf(parley.CodeNoSuchFile, "the file has no preview").WithReason(parley.ReasonNoPreview)

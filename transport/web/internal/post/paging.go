@@ -21,12 +21,11 @@ type Paging struct {
 func ParsePaging(query url.Values, header http.Header) Paging {
 	p := Paging{priority: isUrgentPriority(parameter(query, header, "priority", "prio", "p"))}
 	for _, value := range query["urgent"] {
-		switch value = strings.ToLower(value); value {
-		case "", "1", "true", "yes":
+		switch on, known := parley.ParseFlag(value); {
+		case on, value == "":
 			p.all = true
-		case "0", "false", "no":
-		default:
-			p.severities = append(p.severities, strings.FieldsFunc(value, isSeparator)...)
+		case !known:
+			p.severities = append(p.severities, strings.FieldsFunc(strings.ToLower(value), isSeparator)...)
 		}
 	}
 	p.severities = p.severities[:min(len(p.severities), maxFields)] // each alert is compared with all of them
