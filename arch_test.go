@@ -88,7 +88,8 @@ func levels() map[string]int {
 		"internal/cli/root": 9,  // the command tree
 		"cmd/parley":        10, // the binary
 
-		"examples/go": 5, // how to use the gRPC services
+		"examples/go":  5, // how to use the gRPC services
+		"examples/bot": 5, // a bot that uses the Go client
 
 		// The test tools.
 		"internal/lab/wait":         -1, // how tests wait for events
@@ -295,6 +296,7 @@ func foldsText() map[string]string {
 		"transport/web/guard.go":                "domain names",
 		"internal/server/admincompany.go":       "domain names",
 		"internal/auth/password.go":             "passwords",
+		"examples/bot/main.go":                  "its own name, because a copy of it cannot import package name",
 
 		"internal/transcript/time.go": "weekdays",
 	}
