@@ -39,6 +39,9 @@ func OnlySubcommands(cmd *cobra.Command, args []string) error {
 	}
 	var known []string
 	for _, c := range cmd.Commands() {
+		if slices.Contains(c.SuggestFor, args[0]) {
+			return Usagef("there is no command %q; did you mean '%s'?", args[0], c.CommandPath())
+		}
 		known = append(known, c.Name())
 	}
 	return Usagef("there is no command %q%s", args[0], DidYouMean(args[0], known))

@@ -95,8 +95,9 @@ type chat struct {
 func newChatCmd(a *cli.App) *cobra.Command {
 	r := &cli.Remote{}
 	cmd := &cobra.Command{
-		Use:   "chat",
-		Short: "Chat on a terminal, or run chat commands from a pipe",
+		Use:        "chat",
+		SuggestFor: []string{"client"},
+		Short:      "Chat on a terminal, or run chat commands from a pipe",
 		Long: `Chat reads commands, one per line:
 
 ` + indent(chatHelp) + `
@@ -241,7 +242,7 @@ func (c *chat) parse(line string) (chatCommand, error) {
 // that starts with a path, and not a command.
 func isPastedLog(text string) bool {
 	first, _, _ := strings.Cut(text, " ")
-	takesPaste := slices.Contains([]string{"/send", "/me", "/reply", "/search", "/invite"}, first)
+	takesPaste := slices.Contains([]string{"/send", "/msg", "/me", "/reply", "/search", "/invite"}, first)
 	return strings.Contains(text, "\n") && !takesPaste
 }
 

@@ -30,6 +30,7 @@ connect USER       log in as USER, show its messages and send in its name
 delete USER        delete a user and its mail
 list [PATTERN]     list all users, or those that match a regular expression
 send USER TEXT     send a message to a user or a room; a comma may separate them
+msg USER TEXT      the same as send
 rooms [PATTERN]    list the rooms
 join ROOM          join a room, or create it; its messages are shown from then on
 leave [ROOM]       leave a room
@@ -56,7 +57,7 @@ were shown when you began the line, and shows its choice while you type.`
 // none or that parseChat treats specially.
 func chatVerbs() map[string]string {
 	return map[string]string{
-		"create": "USER", "connect": "USER", "delete": "USER", "list": "", "send": "USER TEXT",
+		"create": "USER", "connect": "USER", "delete": "USER", "list": "", "send": "USER TEXT", "msg": "USER TEXT",
 		"rooms": "", "join": "ROOM", "leave": "[ROOM]", "history": "", "members": "[ROOM]", "topic": "[TEXT]",
 		"invite": "USER...", "me": "TEXT", "reply": "[@USER] TEXT", "search": "WORDS",
 		"confirm": "[ROOM]", "help": "", "whoami": "", "quit": "",
@@ -74,8 +75,11 @@ func parseChat(line string) (chatCommand, error) {
 	verb, rest, _ := strings.Cut(strings.TrimPrefix(line, "/"), " ")
 	rest = strings.TrimSpace(rest)
 	c := chatCommand{verb: strings.ToLower(verb)}
-	if c.verb == "exit" {
+	switch c.verb {
+	case "exit":
 		c.verb = "quit"
+	case "msg":
+		c.verb = "send"
 	}
 	needs, known := chatVerbs()[c.verb]
 	switch {
@@ -87,7 +91,7 @@ func parseChat(line string) (chatCommand, error) {
 	case c.verb == "send":
 		end := strings.IndexAny(rest, " ,")
 		if end < 0 {
-			return c, fmt.Errorf("send needs %s", needs)
+			return c, fmt.Errorf("%s needs %s", verb, needs)
 		}
 		c.target, c.text = rest[:end], strings.TrimLeft(rest[end+1:], " ")
 	case c.verb == "topic":
@@ -125,7 +129,7 @@ func parseChat(line string) (chatCommand, error) {
 		return c, fmt.Errorf("%s takes nothing after it", c.verb)
 	}
 	if c.verb == "send" && c.target == "" {
-		return c, fmt.Errorf("send needs %s", needs)
+		return c, fmt.Errorf("%s needs %s", verb, needs)
 	}
 	return c, nil
 }

@@ -21,6 +21,7 @@ func TestParseChat(t *testing.T) {
 		{"send user3,hello, you", chatCommand{verb: "send", target: "user3", text: "hello, you"}},
 		{"send user3, hello", chatCommand{verb: "send", target: "user3", text: "hello"}},
 		{"send user3,", chatCommand{verb: "send", target: "user3"}},
+		{"/msg ann hello", chatCommand{verb: "send", target: "ann", text: "hello"}},
 		{"/me waves, twice", chatCommand{verb: "me", text: "waves, twice"}},
 		{"/reply ask @ann", chatCommand{verb: "reply", text: "ask @ann"}},
 		{"/reply @ann: on it", chatCommand{verb: "reply", author: "ann", text: "on it"}},
