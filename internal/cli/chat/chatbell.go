@@ -48,7 +48,17 @@ func isAddressedTo(m parley.Message, user string) bool {
 		}
 		mentions = a.Get(parley.AttrMentions)
 	}
-	// Attributes.Mentions needs the display name, but user is spelled as it was typed.
+	return includesUser(mentions, user)
+}
+
+// mentionsUser reports whether a message of somebody else mentions user.
+func mentionsUser(m parley.Message, user string) bool {
+	return !name.Same(m.From, user) && includesUser(m.Attributes.Get(parley.AttrMentions), user)
+}
+
+// includesUser reports whether a list of mentions includes user. Unlike Attributes.Mentions, which needs
+// the display name, it accepts the name as it was typed.
+func includesUser(mentions, user string) bool {
 	return slices.ContainsFunc(strings.Fields(mentions), func(mentioned string) bool {
 		return mentioned == parley.Everybody || name.Same(mentioned, user)
 	})

@@ -307,15 +307,23 @@ func formatTime(at time.Time) string {
 	return at.Local().Format(time.TimeOnly)
 }
 
+// mentionStyle is the escape sequence for the text of a message that mentions the user: bold magenta.
+const mentionStyle = "\x1b[1;35m"
+
 func (c *console) message(m parley.Message) error {
 	text := cli.FormatMessage(m, cli.EscapeLines)
-	name := cli.FormatMessage(m, func(string) string { return "" }) // the part before the body
-	if c.color {
-		text = string(c.t.Escape.Cyan) + formatTime(m.Time) + " " + name + string(c.t.Escape.Reset) + text[len(name):]
-	} else {
-		text = formatTime(m.Time) + " " + text
+	if !c.color {
+		return c.print(formatTime(m.Time) + " " + text)
 	}
-	return c.print(text)
+	c.mu.Lock()
+	user := c.user
+	c.mu.Unlock()
+	sender := cli.FormatMessage(m, func(string) string { return "" }) // the part before the body
+	body, reset := text[len(sender):], string(c.t.Escape.Reset)
+	if mentionsUser(m, user) {
+		body = mentionStyle + body + reset
+	}
+	return c.print(string(c.t.Escape.Cyan) + formatTime(m.Time) + " " + sender + reset + body)
 }
 
 func (c *console) urgent(waiting int, alarms []string) {

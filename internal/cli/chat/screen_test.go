@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/term"
 
+	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/client"
 )
 
@@ -34,6 +35,27 @@ func TestConsoleShowsEachProblemOnce(t *testing.T) {
 	} {
 		if n := strings.Count(out.String(), text); n != want {
 			t.Errorf("%q is shown %d times, want %d: %q", text, n, want, out.String())
+		}
+	}
+}
+
+func TestConsoleHighlightsMentionsOfItsUser(t *testing.T) {
+	for _, c := range []struct {
+		from, mentions string
+		color, want    bool
+	}{
+		{"ann", "Bob", true, true},
+		{"ann", parley.Everybody, true, true},
+		{"ann", "Bobby", true, false},
+		{"Bob", "Bob", true, false},
+		{"ann", "Bob", false, false},
+	} {
+		var out bytes.Buffer
+		screen := &console{t: term.NewTerminal(&out, ""), user: "bob", color: c.color}
+		attributes := parley.MakeAttributes(map[string]string{parley.AttrMentions: c.mentions})
+		screen.message(parley.Message{From: c.from, To: "#ops", Body: "look", Attributes: attributes})
+		if got := strings.Contains(out.String(), "\x1b[1;35mlook\x1b[0m"); got != c.want {
+			t.Errorf("%+v: printed %q", c, &out)
 		}
 	}
 }
