@@ -81,6 +81,7 @@ type chat struct {
 	lastActive time.Time // when noteActive last told the cluster
 
 	recent recentMessages // what the user can reply to
+	echoes echoFilter
 
 	outcome struct{ misunderstood, unanswered bool } // decides the exit status
 
@@ -348,11 +349,11 @@ func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 		}
 	}
 	switch cmd.verb {
-	case "say": // prints no confirmation: a room echoes the message to its sender
+	case "say": // prints no confirmation: the typed line stands for the message
 		return "", c.send(ctx, cmd.target, cmd.text, nil)
 	case "me":
 		err := c.send(ctx, cmd.target, cmd.text, map[string]string{parley.AttrKind: parley.KindAction})
-		return c.unlessEchoed(cmd.target, "ok: sent to "+cli.Escape(cmd.target)), err
+		return "ok: sent to " + cli.Escape(cmd.target), err
 	case "reply":
 		return c.reply(ctx, cmd.author, cmd.text)
 	case "search":
@@ -446,20 +447,17 @@ func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 // send sends a text as the connected user. A person who writes in a conversation has read it.
 func (c *chat) send(ctx context.Context, to, text string, attributes map[string]string) error {
 	send := parley.Send{From: c.currentUser(), To: to, Body: text, Attributes: parley.MakeAttributes(attributes)}
-	sent, err := c.session.Do(ctx, send)
+	var sent parley.Result
+	var err error
+	if c.interactive && name.IsRoom(to) && fitsLineEditor(text) { // otherwise, only a paste's placeholder was shown
+		sent, err = c.echoes.send(ctx, c.session, send)
+	} else {
+		sent, err = c.session.Do(ctx, send)
+	}
 	if err == nil {
 		c.markRead(ctx, to, sent.Message)
 	}
 	return err
-}
-
-// unlessEchoed returns the answer for a message that was sent, or "" if a person is about to see the
-// message itself: a room echoes it to its sender.
-func (c *chat) unlessEchoed(to, answer string) string {
-	if c.interactive && name.IsRoom(to) {
-		return ""
-	}
-	return answer
 }
 
 // maxChatMatches is how many messages the chat command "search" shows.
@@ -627,6 +625,11 @@ func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint6
 			urgent = c.showUrgent(ctx, user, urgent)
 		}
 		if c.interactive && urgent.cover(m) { // a pipe shows no alarms
+			c.markShown(m.ID)
+			continue
+		}
+		if c.echoes.take(m, user) {
+			c.recent.add(m, m.To)
 			c.markShown(m.ID)
 			continue
 		}

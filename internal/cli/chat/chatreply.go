@@ -177,5 +177,5 @@ func (c *chat) reply(ctx context.Context, author, text string) (answer string, e
 			cmp.Or(author, "somebody else"), c.conversation)
 	}
 	err = c.send(ctx, c.conversation, text, map[string]string{parley.AttrRe: target.id.String()})
-	return c.unlessEchoed(c.conversation, "ok: replied to "+target.quote()), err
+	return "ok: replied to " + target.quote(), err
 }

@@ -14,6 +14,14 @@ const pasteBegin, pasteEnd = "\x1b[200~", "\x1b[201~"
 // maxTyped is the line length, in characters, at which term.Terminal starts to drop input silently.
 const maxTyped = 4096
 
+// shortPaste is the size in bytes from which a paste always gets a placeholder.
+const shortPaste = maxTyped / 2
+
+// fitsLineEditor reports whether the line editor can show pasted text as it is.
+func fitsLineEditor(text string) bool {
+	return len(text) < shortPaste && !strings.ContainsAny(text, "\n\t")
+}
+
 // pasteFilter filters terminal input on its way to the line editor, which handles only one short
 // line. It replaces a long or multi-line paste by a placeholder such as "[paste 1: 900 bytes]", and
 // expand later restores the text. Without it, each line of a pasted log would become a separate
@@ -64,7 +72,7 @@ func (p *pasteFilter) skip(keys string) bool {
 // label returns the input to give the line editor for pasted text: the text itself if the editor
 // can handle it, otherwise a new placeholder.
 func (p *pasteFilter) label(text string) string {
-	if len(text) < maxTyped/2 && (!p.inConversation || !strings.ContainsAny(text, "\n\t")) {
+	if fitsLineEditor(text) || !p.inConversation && len(text) < shortPaste {
 		return strings.NewReplacer("\n", "\r", "\t", " ").Replace(text)
 	}
 	label := fmt.Sprintf("[paste %d: %d bytes]", len(p.replacements)/2+1, len(text))

@@ -167,9 +167,10 @@ func TestChatOnATerminal(t *testing.T) {
 	p.expect(`ok: created #ops`)
 	p.expect(survivor + ` #ops> `)
 	p.send("list of disks\r") // no command
+	p.send("/history 1\r")
 	p.expect(`#ops term: list of disks`)
 	p.send("/reply @term none\r")
-	p.expect(`-- in reply to #ops term: list of disks`)
+	p.expect(`ok: replied to #ops term: list of disks`)
 	p.send("/search disks\r")
 	p.expect(`ok: 1 found`)
 	p.send("/topic disks\r")
@@ -273,6 +274,38 @@ func TestChatOnATerminalMarksAsRead(t *testing.T) {
 	r, err := parley.Ask(t.Context(), f, parley.Conversations{User: "ann"})
 	if err != nil || r.Conversations[0].Unread != 0 {
 		t.Errorf("%+v, %v", r.Conversations, err)
+	}
+}
+
+// newRoomOfTwo serves a fake cluster in which ann and bob are in #ops. do runs commands there.
+func newRoomOfTwo(t *testing.T) (servers string, do func(...parley.Command)) {
+	f := parleytest.NewFake()
+	t.Cleanup(f.Close)
+	session := cli.NewSession(f)
+	do = func(commands ...parley.Command) {
+		t.Helper()
+		for _, cmd := range commands {
+			if _, err := session.Do(t.Context(), cmd); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	do(parley.CreateUser{Name: "ann"}, parley.CreateUser{Name: "bob"},
+		parley.CreateRoom{Name: "#ops", By: "ann"}, parley.SetRole{Room: "#ops", By: "bob", Role: parley.RoomMember})
+	return serveFake(t, f), do
+}
+
+func TestChatOnATerminalDoesNotRepeatTypedLines(t *testing.T) {
+	t.Parallel()
+	servers, do := newRoomOfTwo(t)
+	chat := onTerminal(t, "parley", "chat", "--servers", servers, "--user", "ann")
+	chat.expect(`ok: connected as ann`)
+	chat.send("/join #ops\rtyped here\r/send #ops typed too\r")
+	chat.expect(`ok: sent to #ops`)
+	do(parley.Send{From: "ann", To: "#ops", Body: "from my phone"})
+	chat.expect(`#ops ann: from my phone`)
+	if strings.Contains(chat.all, "ann: typed") {
+		t.Errorf("a typed line is repeated: %q", chat.all)
 	}
 }
 
