@@ -106,7 +106,9 @@ func newChatCmd(a *cli.App) *cobra.Command {
 On a terminal, the prompt shows your user and the node that serves you. Chat asks for
 a password if one is needed, and marks a conversation as read when you write there or
 show its history. While an urgent message waits for you, the prompt says so.
-The bell rings for such a message, and for a new mention or direct message unless you have
+After a login, chat shows the direct messages and mentions that have waited, and counts
+the unread messages of each room.
+The bell rings for an urgent message, and for a new mention or direct message unless you have
 muted the conversation: for each of the two kinds, at most once in ` + bellCooldown.String() + `.
 
 In a pipe, each answer is one line, and nothing is marked as read. A password then comes
@@ -599,9 +601,10 @@ func (c *chat) connect(ctx context.Context, user string, password parley.Secret)
 
 // showMessages prints a user's messages until ctx is done or receiving fails, for example because
 // the user was deleted. connectIndex is the log index at login: messages up to it are the backlog,
-// which gets a heading of its own.
+// which gets a heading of its own. A person gets a count for each room instead of its backlog.
 func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint64) {
 	inBacklog := false
+	roomsCounted := c.interactive && c.showUnreadRooms(ctx, user)
 	urgent := c.showUrgent(ctx, user, nil)
 	muted := mutedConversations{service: c.Service, user: user}
 	for m, err := range c.receive(parley.WithEvents(ctx), user) {
@@ -634,6 +637,10 @@ func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint6
 			continue
 		}
 		missed := m.ID.Index() <= connectIndex
+		if missed && roomsCounted && !needsAttention(m, user, urgent) {
+			c.markShown(m.ID)
+			continue
+		}
 		switch {
 		case missed && !inBacklog:
 			c.screen.note("while you were away:")

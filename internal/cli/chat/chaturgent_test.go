@@ -100,4 +100,15 @@ func TestChatRaisesAnAlarmUntilConfirmed(t *testing.T) {
 	if got := wait.For(t, "its whole text", shown); got != long {
 		t.Errorf("shown: %s", got)
 	}
+
+	// After the next login, it is not merely counted with the rest of the room.
+	if err := c.connect(t.Context(), "bob", ""); err != nil {
+		t.Fatal(err)
+	}
+	if got := wait.For(t, "the alarm after a login", shown); !strings.Contains(got, "URGENT") {
+		t.Errorf("shown: %s", got)
+	}
+	for got := ""; got != long; {
+		got = wait.For(t, "its whole text after a login", shown)
+	}
 }

@@ -309,6 +309,28 @@ func TestChatOnATerminalDoesNotRepeatTypedLines(t *testing.T) {
 	}
 }
 
+func TestChatOnATerminalCountsTheBacklogOfRooms(t *testing.T) {
+	t.Parallel()
+	servers, do := newRoomOfTwo(t)
+	do(parley.CreateRoom{Name: "#db", By: "ann"}, parley.SetRole{Room: "#db", By: "bob", Role: parley.RoomMember},
+		parley.Send{From: "bob", To: "#ops", Body: "@ann look"})
+	for range 120 {
+		do(parley.Send{From: "bob", To: "#ops", Body: "chatter"})
+	}
+	do(parley.Send{From: "bob", To: "#db", Body: "chatter"}, parley.Send{From: "bob", To: "ann", Body: "lunch"})
+	chat := onTerminal(t, "parley", "chat", "--servers", servers, "--user", "ann")
+	chat.expect(`(?s)#ops bob: @ann look.*bob: lunch`)
+	if n := strings.Count(chat.all, "chatter"); n > 0 {
+		t.Fatalf("%d ordinary messages of rooms are shown", n)
+	}
+	chat.expectTimes(1, `-- #ops: 100 or more unread, and you are mentioned; type /history #ops 100`)
+	chat.expectTimes(1, `-- #db: 1 unread; type /history #db 1`)
+	chat.send("/history #db 1\r")
+	chat.expect(`#db bob: chatter`)
+	do(parley.Send{From: "bob", To: "#ops", Body: "news"})
+	chat.expect(`#ops bob: news`)
+}
+
 // TestTerminalScript runs testdata/terminal.txtar. There, "terminal" starts parley with arguments, "type" has
 // keys as in a Go string, "paste" has a number of times and such a string, and "see" waits for a pattern.
 func TestTerminalScript(t *testing.T) {
