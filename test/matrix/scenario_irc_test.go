@@ -179,8 +179,7 @@ func ircClients(e *env) {
 		t.typeLine("carla", line)
 	}
 	harness.Eventually(e.T, func() error { return wantText(t.screen("carla"), "joined #lobby") })
-	typed := regexp.MustCompile(`(?m)^carla@.*$`) // what carla types, after the prompt
-	people["carla"] = speaker{t.speaker("carla").say, func() string { return typed.ReplaceAllString(t.screen("carla"), "") }}
+	people["carla"] = t.speaker("carla")
 	people["hanna"] = t.hexChat()
 	people["eve"] = t.erc()
 	people["egg"] = t.eggdrop()
