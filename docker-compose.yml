@@ -3,6 +3,7 @@
 #   deploy/base-image.sh                  # only where golang:1.26 cannot be pulled
 #   docker-compose up -d --build          # or: docker compose up -d --build
 #   parley chat --servers 127.0.0.1:3000,127.0.0.1:3001,127.0.0.1:3002
+#   docker-compose exec n1 parley admin status
 #
 # Clients reach the nodes on 127.0.0.1:3000–3002, in plain text: the ports are
 # published on the loopback interface only. The links between the nodes are
@@ -37,6 +38,7 @@ x-node: &node
 
 x-environment: &environment
   PARLEY_DATA: /data
+  PARLEY_ADMIN_SOCKET: /data/admin.sock # so that 'parley admin' needs no flags in a container
   PARLEY_CLIENT_LISTEN: 0.0.0.0:3000
   PARLEY_CLIENT_PLAINTEXT: "true"
   PARLEY_OPEN: "true" # no logins and no invitations: only for a demo on loopback

@@ -40,6 +40,7 @@ x-environment: &environment
   <<: *members
   PARLEY_JOIN_SECRET: not-secret-for-the-demo-only # as in docker-compose.yml
   PARLEY_DATA: /data
+  PARLEY_ADMIN_SOCKET: /data/admin.sock
   PARLEY_CLIENT_LISTEN: 0.0.0.0:3000
   PARLEY_CLIENT_PLAINTEXT: "true"
   PARLEY_OPEN: "true"

@@ -95,7 +95,7 @@ func (c AdminClient) explainNoAnswer(err error) error {
 	}
 	return noNodeError(fmt.Sprintf(
 		"no node answers at %s: start the node of this machine, or name the file %s in the data directory of a "+
-			"running node with --admin-socket", c.Socket, server.AdminSocketName))
+			"running node with --admin-socket; if the node is in a container, run this command there", c.Socket, server.AdminSocketName))
 }
 
 // noNodeError says that nothing listens on the admin socket. It has the code and the exit status of a

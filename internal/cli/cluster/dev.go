@@ -240,10 +240,10 @@ func (d *devCluster) awaitReady(ctx context.Context, c *local.Cluster) error {
 		return err
 	}
 	defer s.Close()
+	chat := programCommand() + " chat --servers " + strings.Join(c.Servers(), ",")
 	status, err := cli.AwaitLeader(ctx, cli.StatusOf(s))
 	if parley.CodeOf(err) == parley.CodeUnauthenticated { // only the leader's name is missing: each node has reported one
-		_, err = fmt.Fprintf(d.Stdout, "ready: logins are required; open http://%s, or try: parley chat --user NAME --servers %s\n",
-			c.Servers()[0], strings.Join(c.Servers(), ","))
+		_, err = fmt.Fprintf(d.Stdout, "ready: logins are required; open http://%s, or try: %s\n", c.Servers()[0], chat)
 		if d.share && err == nil {
 			_, err = fmt.Fprintln(d.Stdout, "everybody on your network can open this link, and log in")
 		}
@@ -255,13 +255,30 @@ func (d *devCluster) awaitReady(ctx context.Context, c *local.Cluster) error {
 	if err != nil {
 		return fmt.Errorf("not ready: %w", err)
 	}
-	_, err = fmt.Fprintf(d.Stdout, "ready: %s leads; open %s, or try: parley chat --servers %s\n",
-		cli.LeaderOf(status.Members), link, strings.Join(c.Servers(), ","))
+	_, err = fmt.Fprintf(d.Stdout, "ready: %s leads; open %s, or try: %s\n", cli.LeaderOf(status.Members), link, chat)
 	if d.share && err == nil {
 		_, err = fmt.Fprintln(d.Stdout, "everybody on your network can open this link, join, and read along")
 	}
 	return err
 }
+
+// programCommand returns the shell command that runs this program from the current directory. A plain
+// "parley" is not enough, because people who try Parley for the first time do not have it in their PATH.
+func programCommand() string {
+	const source = "./cmd/parley"
+	program := os.Args[0]
+	_, err := os.Stat(source)
+	if err == nil && strings.Contains(program, "/go-build") { // where 'go run' puts its binaries
+		return "go run " + source
+	}
+	if needsQuotes.MatchString(program) {
+		return "'" + strings.ReplaceAll(program, "'", `'\''`) + "'"
+	}
+	return program
+}
+
+// needsQuotes matches a character that may have a special meaning in a shell.
+var needsQuotes = regexp.MustCompile(`[^\w./-]`)
 
 // networkAddress returns the address of this machine for others on the local network.
 func networkAddress() (string, error) {

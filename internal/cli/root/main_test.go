@@ -31,7 +31,11 @@ func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) != "parley" {
 		os.Setenv("PARLEY_CONFIG", os.DevNull) // this machine may run a real node
 	}
-	testscript.Main(m, map[string]func(){"parley": func() { os.Exit(Main()) }})
+	program := os.Args[0]
+	testscript.Main(m, map[string]func(){"parley": func() {
+		os.Args[0] = program // testscript has cut off the directory
+		os.Exit(Main())
+	}})
 }
 
 // TestScripts runs the scripts that need no cluster.
