@@ -160,6 +160,10 @@ release-test: ## run the archives in dist/, and install the package in a contain
 screenshots: ## the images in docs/images, from 'parley dev --demo'; needs Debian's chromium, fonts-inter and fonts-noto-color-emoji
 	cd test/browser && $(GO) test -run '^TestReadmeImages$$' -count=1 -v -readme-images '$(abspath docs/images)'
 
+.PHONY: recording
+recording: ## the README's recording of a failover; needs Docker, and Debian's tmux and termtosvg
+	docs/images/record-failover.sh
+
 .PHONY: generate
 generate: ## regenerate the generated code
 	$(GO) generate ./...

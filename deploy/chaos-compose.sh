@@ -11,7 +11,8 @@
 #
 # If the cluster of docker-compose.yml is running, it is used and left running.
 # Otherwise one is started under the project name parley-chaos, and removed with
-# its volumes at the end.
+# its volumes at the end. In that case, the script also tests the README: it takes the
+# Compose commands from there, and checks that each one has its effect.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -23,8 +24,15 @@ if docker compose version >/dev/null 2>&1; then
 else
   tool=(docker-compose)
 fi
-project=() # or: -p NAME
-compose() { "${tool[@]}" ${project[@]+"${project[@]}"} "$@"; }
+compose() { "${tool[@]}" "$@"; }
+
+# run_from_readme runs the README's Compose command with the given verb, such as "up".
+run_from_readme() {
+  local line words
+  line=$(grep -m1 -oE "docker-compose $1 [^#\`]*" README.md) || die "the README has no 'docker-compose $1'"
+  read -ra words <<<"${line/ exec / exec -T }" # -T, because there may be no terminal
+  compose "${words[@]:1}"
+}
 
 # network prints the id of the network between the nodes of a container's project.
 network() {
@@ -77,6 +85,20 @@ find_nodes() {
   done
 }
 
+# test_readme kills the leader as the README does, and checks that a waiting message survives.
+test_readme() {
+  local parley=$CHAOS_STATE/parley
+  say "running the commands of the README"
+  run_from_readme exec
+  compose exec -T n1 parley admin transfer n1 # the README's leader
+  printf '%s\n' 'create ann' 'create bob' 'connect ann' 'send bob still here' | "$parley" chat
+  run_from_readme kill
+  [ "$(docker inspect -f '{{.State.Running}}' "$(cat "$CHAOS_STATE/id-n1")")" = false ] || die "n1 was not killed"
+  echo 'connect bob' | "$parley" chat | grep 'still here' || die "the message has not survived the leader"
+  run_from_readme start
+  find_nodes
+}
+
 # cleanup repairs what is still broken and removes what was started.
 cleanup() {
   local file
@@ -86,7 +108,7 @@ cleanup() {
     fi
   done
   if [ "${started:-}" ]; then
-    compose down --volumes --timeout 5 >/dev/null 2>&1 || say "could not remove the cluster"
+    (run_from_readme down) >/dev/null 2>&1 || say "could not remove the cluster"
   fi
   rm -rf "$CHAOS_STATE"
 }
@@ -117,14 +139,17 @@ else
     export "$name=$(go env "$name")" # the image is built with this machine's module settings
   done
   say "starting a cluster"
-  project=(-p parley-chaos)
+  export COMPOSE_PROJECT_NAME=parley-chaos
   started=yes
-  compose up -d --build >"$CHAOS_STATE/up.log" 2>&1 || {
+  (run_from_readme up) >"$CHAOS_STATE/up.log" 2>&1 || {
     tail -n 30 "$CHAOS_STATE/up.log" >&2
     die "could not start the cluster"
   }
 fi
 find_nodes
+if [ "${started:-}" ]; then
+  test_readme >&2 </dev/null
+fi
 
 faults=(--fault "kill,freeze,cut")
 for flag in "$@"; do
