@@ -20,7 +20,7 @@
 //
 // A call that fails has details in its status: an ErrorInfo of domain "parley" and,
 // if a retry is allowed, a RetryInfo. The reason in the ErrorInfo names the exact cause,
-// such as DISK_FULL; docs/api.md lists all reasons. "class" in its metadata names the
+// such as DISK_FULL; docs/reasons.md lists all reasons. "class" in its metadata names the
 // group of causes. The trailers "parley-reason" and "parley-class" repeat both. Clients
 // should compare these names, and never the message of the status, which is for people.
 //
