@@ -202,11 +202,15 @@ type TokenID uint64
 // String returns 16 hexadecimal digits.
 func (id TokenID) String() string { return fmt.Sprintf("%016x", uint64(id)) }
 
-// ParseTokenID is the inverse of [TokenID.String].
+// ParseTokenID is the inverse of [TokenID.String]. It refuses the ID 0, with which [RevokeToken] would
+// revoke all tokens instead of one.
 func ParseTokenID(s string) (TokenID, error) {
 	var id uint64
 	if n, err := fmt.Sscanf(s, "%016x", &id); n != 1 || err != nil || TokenID(id).String() != s {
 		return 0, Errorf(CodeBadRequest, "%q is not the ID of a token or an invitation: it needs 16 hexadecimal digits", s)
+	}
+	if id == 0 {
+		return 0, Errorf(CodeBadRequest, "%q is not the ID of a token or an invitation: list them to see their IDs", s)
 	}
 	return TokenID(id), nil
 }

@@ -46,7 +46,7 @@ func TestTokens(t *testing.T) {
 	if id, err := parley.ParseTokenID(hash.ID().String()); id != hash.ID() || err != nil {
 		t.Errorf("%v, %v", id, err)
 	}
-	for _, bad := range []string{"", "123", "0123456789abcdeg", "0123456789ABCDEF", "0123456789abcdef0"} {
+	for _, bad := range []string{"0000000000000000", "", "123", "0123456789abcdeg", "0123456789ABCDEF", "0123456789abcdef0"} {
 		if _, err := parley.ParseTokenID(bad); err == nil {
 			t.Errorf("%q is taken for an id", bad)
 		}
