@@ -12,6 +12,11 @@ const maxName = name.Max
 
 func isRoom(s string) bool { return name.IsRoom(s) }
 
+func isValidRoom(s string) bool {
+	_, err := name.Room(s)
+	return err == nil
+}
+
 // foldName returns the case-folded key and the display name of a user. It refuses an invalid name
 // with the given code.
 func foldName(s string, code parley.Code) (key, displayName string, rep reply) {

@@ -468,6 +468,9 @@ func Explain(r parley.Result, q parley.Request) parley.Result {
 			return refuseHost(device)
 		}
 	}
+	if r.Reason == parley.ReasonNameEmpty && isValidRoom(q.Command.Key()) { // so the empty name is another one
+		r.Detail = `the request does not say who acts: log in with a password or a token, or name the user in "by"`
+	}
 	if r.Detail != "" {
 		return r
 	}

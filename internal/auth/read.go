@@ -216,7 +216,8 @@ func (s *service) claimedName(by string) string {
 func (s *service) permitReading(user string) (refusal parley.Result, owner string) {
 	switch {
 	case user == "": // an empty owner would be mistaken for the caller's own data
-		return parley.Result{Code: parley.CodeNoSuchUser, Detail: `no user is named ""`}, ""
+		const detail = "the request does not say who asks: log in with a password or a token, or name the user"
+		return parley.Result{Code: parley.CodeNoSuchUser, Detail: detail}, ""
 	case s.anonymous():
 		return parley.Result{}, user
 	case s.isSelf(user):

@@ -69,7 +69,7 @@ func TestEveryCallTakesTheUserFromTheToken(t *testing.T) {
 			continue
 		}
 		got, want := refusalOf(call, ""), refusalOf(call, "ann")
-		if got != want || strings.Contains(got.Message, `named ""`) {
+		if got != want || strings.Contains(got.Message, "does not say who") {
 			t.Errorf("%s without a user: %q; with one: %q", call.Name(), got.Message, want.Message)
 		}
 	}
@@ -95,4 +95,11 @@ func TestAnEmptyRequestDoesNotLockItsCallerOut(t *testing.T) {
 		w.call(call, `{}`, 400, "must name the user", "Authorization", bearer)
 	}
 	w.call("Inbox", `{}`, 200, "", "Authorization", bearer)
+}
+
+func TestACallWithoutAUserOrALoginSaysWhatIsMissing(t *testing.T) {
+	t.Parallel()
+	w, _ := newWithToken(t)
+	w.call("Inbox", `{}`, 404, "does not say who asks")
+	w.call("SetRoom", `{"name":"#ops","settings":{"onCall":"ann"}}`, 404, "does not say who acts")
 }
