@@ -604,6 +604,7 @@ func (c *chat) connect(ctx context.Context, user string, password parley.Secret)
 // which gets a heading of its own. A person gets a count for each room instead of its backlog.
 func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint64) {
 	inBacklog := false
+	backlog := make(backlogFilter)
 	roomsCounted := c.interactive && c.showUnreadRooms(ctx, user)
 	urgent := c.showUrgent(ctx, user, nil)
 	muted := mutedConversations{service: c.Service, user: user}
@@ -637,7 +638,7 @@ func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint6
 			continue
 		}
 		missed := m.ID.Index() <= connectIndex
-		if missed && roomsCounted && !needsAttention(m, user, urgent) {
+		if missed && roomsCounted && !backlog.admit(m, user, urgent) {
 			c.markShown(m.ID)
 			continue
 		}

@@ -44,9 +44,23 @@ func describeUnread(room parley.Conversation) string {
 	return fmt.Sprintf("%s: %s; type /history %s %d", room.Name, count, room.Name, room.Unread)
 }
 
-// needsAttention reports whether a message that has waited for user must be shown, and not only counted:
-// a direct message, a mention, or an urgent message that is still open.
-func needsAttention(m parley.Message, user string, urgent alarmTexts) bool {
-	_, isOpen := urgent[m.ID]
-	return isOpen || !name.IsRoom(m.To) || mentionsUser(m, user)
+// backlogFilter chooses which of the messages that have waited for a user are shown, and not only counted.
+// It holds the IDs of the chosen ones, as [parley.AttrRe] spells them.
+type backlogFilter map[string]bool
+
+// admit reports whether m is a direct message, a mention, an urgent message that is still open, or a
+// later change to one of these. Without the changes, the user would act on a request that was withdrawn.
+func (f backlogFilter) admit(m parley.Message, user string, urgent alarmTexts) bool {
+	if _, isOpen := urgent[m.ID]; isOpen || !name.IsRoom(m.To) || mentionsUser(m, user) {
+		f[m.ID.String()] = true
+		if m.Attributes.Kind() == parley.KindEdit { // later changes refer to the original
+			f[m.Attributes.Get(parley.AttrRe)] = true
+		}
+		return true
+	}
+	switch m.Attributes.Kind() {
+	case parley.KindEdit, parley.KindRedaction, parley.KindConfirm, parley.KindCancel:
+		return f[m.Attributes.Get(parley.AttrRe)]
+	}
+	return false
 }
