@@ -66,12 +66,23 @@ func (r *Remote) WithTimeout(ctx context.Context, c *client.Client) (context.Con
 	return ctx, func() { cancel(nil) }
 }
 
+// diagnoseTimeout is how long Diagnose waits for the status. It must exceed the time for which a node waits
+// for silent peers, or the one node that still answers would get the blame.
+const diagnoseTimeout = 3 * time.Second
+
+// Connection is what [Remote.Diagnose] needs of a [client.Client].
+type Connection interface {
+	parley.Service
+	LastError() error
+	Node() (id, addr string)
+}
+
 // Diagnose finds out why c has not received an answer: no connection, no leader, or a silent node.
-func (r *Remote) Diagnose(ctx context.Context, c *client.Client) error {
+func (r *Remote) Diagnose(ctx context.Context, c Connection) error {
 	if err := c.LastError(); err != nil {
 		return r.Explain(err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, diagnoseTimeout)
 	defer cancel()
 	if status, err := server.GetStatus(ctx, c); err == nil {
 		if err := CheckQuorum(status.Members); err != nil {
