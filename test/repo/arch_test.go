@@ -1,4 +1,4 @@
-package parley_test
+package repo
 
 import (
 	"encoding/json"
@@ -75,6 +75,7 @@ func levels() map[string]int {
 
 		// Tests with real processes.
 		"test":         7, // test/internal: their shared helpers
+		"test/repo":    8, // these tests
 		"test/e2e":     8, // end to end
 		"test/browser": 8, // the web client in Chromium
 		"test/matrix":  8, // faults under load
