@@ -5,7 +5,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // BenchmarkSend measures a command through session, client, connection and server, with a

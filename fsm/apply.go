@@ -1,6 +1,6 @@
 package fsm
 
-import "github.com/parley-chat/parley"
+import "github.com/parley-chat/parley/api/parley"
 
 // apply applies one command to the state, at most once if it is part of a session. The reply
 // depends only on the state and the command, so it is the same on every node. After a storage

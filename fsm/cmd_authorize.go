@@ -1,6 +1,6 @@
 package fsm
 
-import "github.com/parley-chat/parley"
+import "github.com/parley-chat/parley/api/parley"
 
 var (
 	refusedLogin      = reply{code: parley.CodeUnauthenticated, reason: reasonLogin}

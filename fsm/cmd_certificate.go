@@ -3,7 +3,7 @@ package fsm
 import (
 	"slices"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/codec"
 )
 

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // chat is the part of FuzzClient that mostly succeeds: a few users and a webhook write, edit, react, page,

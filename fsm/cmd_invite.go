@@ -3,7 +3,7 @@ package fsm
 import (
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // addInviteCmd stores the hash of an invitation code, with its number of uses and its expiry.

@@ -1,7 +1,7 @@
 package fsm
 
 import (
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/name"
 )
 

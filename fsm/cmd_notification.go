@@ -1,6 +1,6 @@
 package fsm
 
-import "github.com/parley-chat/parley"
+import "github.com/parley-chat/parley/api/parley"
 
 // NotificationProgress is what the leader replicates about its push notifications, so that the next
 // leader continues where it stopped. Fields that are zero change nothing.

@@ -1,6 +1,6 @@
 package fsm
 
-import "github.com/parley-chat/parley"
+import "github.com/parley-chat/parley/api/parley"
 
 // setPolicyCmd changes some settings of the policy of the cluster.
 type setPolicyCmd struct{ parley.SetPolicy }

@@ -3,7 +3,7 @@ package fsm
 import (
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // Company login needs a closed cluster, which the resulting policy must be checked for, and not the change.

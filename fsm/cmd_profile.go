@@ -3,7 +3,7 @@ package fsm
 import (
 	"unicode/utf8"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // setProfileCmd stores or deletes one item of a user's profile.

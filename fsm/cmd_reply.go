@@ -6,7 +6,7 @@ import (
 	"math"
 	"strings"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/name"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // Every constant of type reason that is a refusal has a row in the table.

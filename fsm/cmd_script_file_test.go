@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // file executes the script line "file NUMBER SIZE OWNER FROM TO [KEY=VALUE...]", which sends a

@@ -3,7 +3,7 @@ package fsm
 import (
 	"cmp"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // sendCmd is a decoded [parley.Send]. Applying it modifies the command, because it completes the

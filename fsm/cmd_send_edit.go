@@ -1,6 +1,6 @@
 package fsm
 
-import "github.com/parley-chat/parley"
+import "github.com/parley-chat/parley/api/parley"
 
 // An edit is a message that replaces the text of an earlier one. Both are stored, so the record of
 // what was sent stays complete. See ADR 87.

@@ -3,7 +3,7 @@ package fsm
 import (
 	"strconv"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // admitFile refuses a message whose attached file is not a usable upload of its sender, or exceeds

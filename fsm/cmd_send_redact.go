@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"strings"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // redaction says which stored message is deleted, and by whom.

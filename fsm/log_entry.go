@@ -8,7 +8,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // A log entry is a header followed by the encoded commands:

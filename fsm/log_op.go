@@ -7,7 +7,7 @@ import (
 	"math"
 	"strings"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/codec"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // Device is a user's device, as the leader needs it to send notifications.

@@ -6,7 +6,7 @@ import (
 	"sort"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // EventCursor says which events a watch has had, beyond what the ID of its last message says.

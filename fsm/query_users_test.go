@@ -11,7 +11,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/name"
 )
 

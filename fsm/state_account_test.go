@@ -9,7 +9,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // account parses a script line that is a command about accounts, or returns nil if it is not one.

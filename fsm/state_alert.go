@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // alertMessage is what the cluster remembers about a webhook's message with parley.AttrAlerts. It is

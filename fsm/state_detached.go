@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // detachedFile is an upload that has lost its last message before it expired. A new message may still

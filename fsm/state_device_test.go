@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // reportDevice executes the script line "device USER ID VALUE works|gone|rests|fails PROBLEM".

@@ -4,7 +4,7 @@ import (
 	"hash/maphash"
 	"sort"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // directory is a hash table of all mailboxes, keyed by folded name. There can be millions, and the

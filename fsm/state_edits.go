@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // editIndex indexes the messages of one room or DM history that are edits, and those that a

@@ -5,7 +5,7 @@ import (
 	"math"
 	"strings"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // maxLinksOfAdministrator is the quota of one administrator for invitations, and again for reset links.

@@ -1,6 +1,6 @@
 package fsm
 
-import "github.com/parley-chat/parley"
+import "github.com/parley-chat/parley/api/parley"
 
 // notice is a message from the cluster itself; see [parley.AttrSystem]. All names are case-folded.
 type notice struct {

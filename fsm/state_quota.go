@@ -3,7 +3,7 @@ package fsm
 import (
 	"math"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // Quotas. Everything that a client can store counts against a limit. A quota is the part of that

@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // sessionWindow is the maximum number of replies that a session keeps for retries. A client frees

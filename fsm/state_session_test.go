@@ -18,7 +18,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 var schedules = flag.Int("schedules", 3000, "`number` of random schedules of TestSessionSchedules")

@@ -6,7 +6,7 @@ import (
 	"sort"
 	"strings"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // unreadIndex summarizes the messages of one room or DM history, so that a query can count the

@@ -6,7 +6,7 @@ import (
 	"hash/crc32"
 	"strings"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // bucket describes a bbolt bucket of the checkpoint file. Each value begins with a CRC32C over the

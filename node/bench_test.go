@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // BenchmarkSend sends 100-byte messages with 16 × 256 commands in flight. It reports the allocations

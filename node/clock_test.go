@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // clocks simulates clock skew. It maps each node's name to how far its wall clock is ahead, in nanoseconds.

@@ -9,7 +9,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // Compaction says how far the compaction of one node has come, or how it has ended.

@@ -3,7 +3,7 @@ package node
 import (
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/auth"

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/node"
 	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/transport/peer"

@@ -3,7 +3,7 @@ package node
 import (
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 func TestBasics(t *testing.T) {

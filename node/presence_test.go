@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // A node reports who is online, also if those users are connected to another node.

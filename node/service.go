@@ -4,7 +4,7 @@ import (
 	"context"
 	"iter"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/fair"
 )

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"sync"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // Unapplied returns the sorted names of the nodes that do not confirm in time that they have applied every

@@ -1,6 +1,6 @@
 package transport
 
-import "github.com/parley-chat/parley"
+import "github.com/parley-chat/parley/api/parley"
 
 // Credentials returns the credentials of a client whose protocol has only a user and a password, such as
 // SASL PLAIN or HTTP's Basic authentication. A token is accepted in place of the password.

@@ -5,7 +5,7 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // endless is a reader that repeats the same bytes forever.

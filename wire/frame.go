@@ -7,7 +7,7 @@ import (
 	"io"
 	"math"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // DefaultMaxFrame is the default limit on the size of a frame in bytes, without its length prefix.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // The golden file pins the field names only of types that have a sample.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
 )
 

@@ -3,7 +3,7 @@ package parleytest
 import (
 	"strings"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // checkRefusalsHaveReasons: refusals with the same code differ in their reason, for commands and for

@@ -3,7 +3,7 @@ package parleytest
 import (
 	"slices"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // checkRooms: members can post and read, and a watch delivers direct and room messages in one order.

@@ -1,6 +1,6 @@
 package parleytest
 
-import "github.com/parley-chat/parley"
+import "github.com/parley-chat/parley/api/parley"
 
 // The suite has no login, so it cannot send urgent messages. It checks what surrounds them.
 

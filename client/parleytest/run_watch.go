@@ -7,7 +7,7 @@ import (
 	"iter"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // watcher reads a mailbox on its own goroutine. It continues after retryable errors, like a

@@ -15,7 +15,7 @@ import (
 
 	protocol "github.com/mholt/acmez/v3/acme"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/lab/pebble"

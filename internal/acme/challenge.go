@@ -18,7 +18,7 @@ import (
 	"github.com/mholt/acmez/v3"
 	protocol "github.com/mholt/acmez/v3/acme"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // Challenge is a TLS-ALPN-01 challenge for one DNS name.

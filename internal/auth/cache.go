@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // loginCache holds the services of successful logins, because some clients send their password

@@ -4,7 +4,7 @@ import (
 	"context"
 	"io"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 var _ parley.Files = (*service)(nil)

@@ -3,7 +3,7 @@ package auth
 import (
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // A refusal that the node decides alone is stored in the session with its reason. So a retry gets

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
 )
 
@@ -389,7 +389,7 @@ Watch             P   P   P   P   P   P   P   P
 // vocabulary lists what package parley has of commands and queries.
 func vocabulary(t *testing.T) []string {
 	t.Helper()
-	files, err := filepath.Glob("../../*.go")
+	files, err := filepath.Glob("../../api/parley/*.go")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/disk"
 	"github.com/parley-chat/parley/internal/files"

@@ -3,7 +3,7 @@ package cli
 import (
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 func TestFormatMessage(t *testing.T) {

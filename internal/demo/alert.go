@@ -11,7 +11,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/pause"
 )
 

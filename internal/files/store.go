@@ -14,7 +14,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/disk"
 )
 

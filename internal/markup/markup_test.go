@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 func plainOfBot(text string) string { return Plain(&parley.Message{From: "#ops", Body: text}) }

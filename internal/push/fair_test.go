@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // Somebody who sends urgent messages without a pause uses up ntfy's rate limit. Others must still get their turn.

@@ -3,7 +3,7 @@ package push
 import (
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 func TestReplyNotifiesTheAuthor(t *testing.T) {

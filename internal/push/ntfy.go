@@ -10,7 +10,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // The requests in this file follow https://docs.ntfy.sh/publish/.

@@ -3,7 +3,7 @@ package push
 import (
 	"slices"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // When an urgent message is confirmed, canceled or resolved, its notifications are withdrawn, so that

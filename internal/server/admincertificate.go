@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/acme"
 	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/pause"

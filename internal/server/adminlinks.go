@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // AdminInvite is an invitation in the result of an action.

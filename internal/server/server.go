@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/acme"
 	"github.com/parley-chat/parley/internal/auth"
 	"github.com/parley-chat/parley/internal/certs"

@@ -4,7 +4,7 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 func TestSmallClusterSaysWhatItDoesNotSurvive(t *testing.T) {

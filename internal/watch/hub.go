@@ -12,7 +12,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
 )
 

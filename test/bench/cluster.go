@@ -8,7 +8,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/lab/bench"
 	"github.com/parley-chat/parley/internal/local"
 )

@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/lab/oidcprovider"
 	"github.com/parley-chat/parley/internal/lab/pushservice"
 	"github.com/parley-chat/parley/internal/lab/wait"

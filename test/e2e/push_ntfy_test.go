@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/lab/pushservice"
 	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/test/internal/harness"

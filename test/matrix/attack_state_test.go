@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // Attacks on the stored messages of other users, and on what those users see.

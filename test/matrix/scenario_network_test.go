@@ -7,7 +7,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/internal/lab/check"
 	"github.com/parley-chat/parley/internal/lab/netns"

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
 	loadgen "github.com/parley-chat/parley/internal/lab/bench/load"
 	"github.com/parley-chat/parley/internal/lab/chaos"

@@ -32,7 +32,7 @@ func levels() map[string]int {
 
 		"internal/progress": -1, // timeouts that measure the progress of a transfer
 
-		".":              0, // the core types
+		"api/parley":     0, // the core types
 		"internal/local": 0, // starts and stops node processes
 
 		"wire":            1, // encoding of the classic and the framed protocol
@@ -126,11 +126,11 @@ func inLab(name string) bool { return strings.HasPrefix(name, "internal/lab/") }
 // never what is behind the Service.
 func gateways() map[string][]string {
 	return map[string][]string{
-		"transport/classic": {".", "transport", "wire", "internal/fair", "internal/pause"},
-		"transport/framed":  {".", "transport", "wire", "wire/mux"},
-		"transport/rpc":     {".", "transport", "api/helloworld", "api/parley/v1", "internal/fair", "internal/pause", "internal/transcript"},
-		"transport/irc":     {".", "internal/name", "transport", "wire", "internal/fair", "internal/markup", "internal/pause"},
-		"transport/web":     {".", "internal/name", "transport", "transport/rpc", "api/parley/v1", "internal/fair", "internal/markup", "internal/progress"},
+		"transport/classic": {"api/parley", "transport", "wire", "internal/fair", "internal/pause"},
+		"transport/framed":  {"api/parley", "transport", "wire", "wire/mux"},
+		"transport/rpc":     {"api/parley", "transport", "api/helloworld", "api/parley/v1", "internal/fair", "internal/pause", "internal/transcript"},
+		"transport/irc":     {"api/parley", "internal/name", "transport", "wire", "internal/fair", "internal/markup", "internal/pause"},
+		"transport/web":     {"api/parley", "internal/name", "transport", "transport/rpc", "api/parley/v1", "internal/fair", "internal/markup", "internal/progress"},
 	}
 }
 
@@ -153,8 +153,8 @@ func TestImports(t *testing.T) {
 // TestImportsCanFail checks that forbidden imports are reported.
 func TestImportsCanFail(t *testing.T) {
 	for _, c := range []struct{ name, imported string }{
-		{".", "example.org/x"},           // the root package imports no other module
-		{".", module + "/wire"},          // upwards
+		{"api/parley", "example.org/x"},  // the root package imports no other module
+		{"api/parley", module + "/wire"}, // upwards
 		{"wire", module + "/fsm"},        // sideways
 		{"client", module + "/node"},     // sideways
 		{"node", module + "/test"},       // upwards
@@ -173,7 +173,7 @@ func TestImportsCanFail(t *testing.T) {
 		}
 	}
 	fine := map[string][]string{
-		".":                     {"context", "log/slog"},
+		"api/parley":            {"context", "log/slog"},
 		"node":                  {module, module + "/fsm", module + "/node/internal/store", "github.com/hashicorp/raft"},
 		"node/internal/store":   {module + "/fsm"},
 		"node/internal/link":    {module + "/node/internal/store"},
@@ -203,7 +203,7 @@ func offences(imports map[string][]string) []string {
 func offence(name, path string) string {
 	imported, ours := inModule(path)
 	if !ours {
-		if name == "." && strings.Contains(strings.Split(path, "/")[0], ".") {
+		if name == "api/parley" && strings.Contains(strings.Split(path, "/")[0], ".") {
 			return "the root package uses the standard library only"
 		}
 		return ""
@@ -234,10 +234,10 @@ func owner(name string) string {
 	return before
 }
 
-// inModule returns the import path without the module's path, "." for the root.
+// inModule returns the import path without the module's path, "api/parley" for the root.
 func inModule(path string) (name string, ours bool) {
 	if path == module {
-		return ".", true
+		return "api/parley", true
 	}
 	return strings.CutPrefix(path, module+"/")
 }
@@ -277,7 +277,7 @@ func listImports(t *testing.T) map[string][]string {
 // names are folded only by package name.
 func foldsText() map[string]string {
 	return map[string]string{
-		"attributes.go":                         "truth values",
+		"api/parley/attributes.go":              "truth values",
 		"transport/irc/urgent.go":               "the word that confirms",
 		"internal/acme/plan.go":                 "domain names",
 		"internal/cli/cluster/init.go":          "domain names",

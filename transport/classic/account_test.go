@@ -3,7 +3,7 @@ package classic_test
 import (
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/internal/auth"
 	"github.com/parley-chat/parley/transport/classic"

@@ -6,7 +6,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/wire"
 )

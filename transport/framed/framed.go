@@ -9,7 +9,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/wire"
 	"github.com/parley-chat/parley/wire/mux"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ergochat/irc-go/ircmsg"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // join runs JOIN. A room that does not exist is created.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/ergochat/irc-go/ircmsg"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/internal/pause"
 	"github.com/parley-chat/parley/transport"

@@ -14,7 +14,7 @@ import (
 
 	"github.com/ergochat/irc-go/ircmsg"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/internal/fair"
 )

@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/internal/name"
 	"github.com/parley-chat/parley/transport"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ergochat/irc-go/ircmsg"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // maxHistory is the maximum number of messages in an answer to CHATHISTORY.

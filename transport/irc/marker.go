@@ -7,7 +7,7 @@ import (
 
 	"github.com/ergochat/irc-go/ircmsg"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // The cluster stores a read marker as a message ID, but IRC clients use a timestamp. Usually that is

@@ -16,7 +16,7 @@ import (
 
 	"github.com/ergochat/irc-go/ircmsg"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // channelView is what a client believes about a channel.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // connReplaced is returned by NICK or AUTHENTICATE to make serve continue the connection with a new conn.

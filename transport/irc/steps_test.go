@@ -16,7 +16,7 @@ import (
 
 	"github.com/ergochat/irc-go/ircmsg"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	framed "github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/transport/irc"

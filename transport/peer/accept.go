@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/trust"
 	"github.com/parley-chat/parley/wire/mux"
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"strings"
 
-	"github.com/parley-chat/parley"
 	"github.com/parley-chat/parley/api/helloworld"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // listenCursor records how far Listen has delivered a user's mailbox, so that the next call does not repeat

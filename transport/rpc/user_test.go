@@ -3,7 +3,7 @@ package rpc
 import (
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 )
 

@@ -10,7 +10,7 @@ import (
 	"net/url"
 	"slices"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/progress"
 	"github.com/parley-chat/parley/transport/web/internal/post"
 )

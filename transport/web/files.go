@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/progress"
 	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/transport/rpc"

@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 func TestSetRoomChangesOnlyTheFieldsInTheBody(t *testing.T) {

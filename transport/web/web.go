@@ -16,7 +16,7 @@ import (
 
 	"google.golang.org/grpc/peer"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/transport/rpc"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/txtar"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 func TestRequestsOfSendersAreShown(t *testing.T) {

@@ -3,7 +3,7 @@ package mux
 import (
 	"fmt"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/wire"
 )
 

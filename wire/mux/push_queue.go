@@ -4,7 +4,7 @@ import (
 	"runtime"
 	"sync"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // pushQueue is a worker pool that lets the watches of all connections push in FIFO order. It has up

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/pause"
 	"github.com/parley-chat/parley/wire"
 )

@@ -3,7 +3,7 @@ package admin
 import (
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // TestExportedFilesStayInTheirDirectory has names that nodes do not accept today, because a backup

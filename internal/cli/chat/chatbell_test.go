@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/internal/cli"
 	"github.com/parley-chat/parley/internal/lab/wait"

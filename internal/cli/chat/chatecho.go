@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/cli"
 	"github.com/parley-chat/parley/internal/name"
 )

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/name"
 )
 

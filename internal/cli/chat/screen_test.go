@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
 )
 

@@ -33,7 +33,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ergochat/irc-go/ircmsg"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/lab/bench/load"
 	"github.com/parley-chat/parley/internal/local"
 	"github.com/parley-chat/parley/internal/pause"

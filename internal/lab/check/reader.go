@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // A Reader records what one reader of a mailbox sees. A mailbox may have several readers.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/trust"
 	"github.com/parley-chat/parley/node"
 )

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 var stories = flag.Int("stories", 6, "`number` of random stories in TestRandomOldCopy")

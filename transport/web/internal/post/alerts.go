@@ -10,7 +10,7 @@ import (
 
 	"github.com/tidwall/gjson"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // alerts writes a group of alerts, and returns the value for parley.AttrAlert. The input has the format of

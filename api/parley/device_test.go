@@ -3,7 +3,7 @@ package parley_test
 import (
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 func TestOnlyNamedHostsAreCalled(t *testing.T) {

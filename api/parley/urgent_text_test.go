@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 var failingSince = time.Date(2026, time.March, 4, 3, 12, 0, 0, time.UTC)

@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // The web client's format.test.js reads the same cases.
@@ -14,7 +14,7 @@ func TestFormatSize(t *testing.T) {
 		Bytes int64
 		Text  string
 	}
-	data, err := os.ReadFile("test/testdata/sizes.json")
+	data, err := os.ReadFile("../../test/testdata/sizes.json")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/parley-chat/parley"
+	"github.com/parley-chat/parley/api/parley"
 )
 
 func TestReasonOfFallsBackToCode(t *testing.T) {
@@ -48,7 +48,7 @@ func TestDocsListAllReasons(t *testing.T) {
 		}
 		declared = append(declared, value)
 	}
-	for _, m := range find("docs/reasons.md", "(?m)^\\| `([A-Z_]+)` \\| `([A-Z0-9_]+)` \\| .+ \\|$") {
+	for _, m := range find("../../docs/reasons.md", "(?m)^\\| `([A-Z_]+)` \\| `([A-Z0-9_]+)` \\| .+ \\|$") {
 		class, reason := m[1], m[2]
 		if _, ok := parley.CodeNamed(class); !ok {
 			t.Errorf("docs/reasons.md gives %s the unknown class %s", reason, class)
