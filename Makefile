@@ -31,7 +31,7 @@ fuzz: ## every fuzz target for FUZZTIME (60s)
 lint: lint-web ## gofmt, vet, iflint, staticcheck, licences, known vulnerabilities, and lint-web
 	@files=$$(gofmt -l .); [ -z "$$files" ] || { echo "gofmt: $$files"; exit 1; }
 	$(GO) vet ./...
-	$(GO) run ./internal/lab/iflint
+	$(GO) run ./test/lab/iflint
 	$(GO) run $(STATICCHECK) ./...
 	GO='$(GO)' .ci/licences
 	.ci/vulncheck $(GOVULNCHECK)
@@ -85,7 +85,7 @@ chaos-compose: ## the same against containers; needs Docker
 
 .PHONY: sim
 sim: ## simulate SEEDS (1000) clusters with clients and as many with changing members; SEED=n is the first seed; TOPOLOGY=lan or far
-	cd internal/lab/sim && $(GO) test -run '^Test(Sim|Churn)$$' -count=1 -timeout 120m -seeds $(SEEDS) -seed $(SEED) -topology '$(TOPOLOGY)'
+	cd test/lab/sim && $(GO) test -run '^Test(Sim|Churn)$$' -count=1 -timeout 120m -seeds $(SEEDS) -seed $(SEED) -topology '$(TOPOLOGY)'
 
 .PHONY: model-files
 model-files: ## search 20,000 random schedules for one that loses a file; SEED=n is the first seed
@@ -114,7 +114,7 @@ push: ## push notifications in real time: dying leaders, urgent messages, 1,000 
 
 .PHONY: mutants
 mutants: ## mutation testing: check that a test catches each mutant; MUTANT=name runs one
-	$(GO) run ./internal/lab/mutants -mutant '$(MUTANT)'
+	$(GO) run ./test/lab/mutants -mutant '$(MUTANT)'
 
 .PHONY: bench
 bench: ## the benchmarks of all packages

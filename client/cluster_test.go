@@ -17,7 +17,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/wire"
 	"github.com/parley-chat/parley/wire/mux"
 )

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 // server is a Raft server with an FSM. Its directory and its log store survive restarts.

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/lab/pages"
+	"github.com/parley-chat/parley/test/lab/pages"
 )
 
 // Checkpoints between any two steps of a compaction must reach the new file, too.

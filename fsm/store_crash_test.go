@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/parley-chat/parley/internal/lab/pages"
+	"github.com/parley-chat/parley/test/lab/pages"
 )
 
 // machine is a simulated node that applies a generated log. Now and then it is restarted, killed,

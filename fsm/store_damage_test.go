@@ -17,7 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/lab/pages"
+	"github.com/parley-chat/parley/test/lab/pages"
 )
 
 // sampleCheckpoint builds a checkpoint file of several pages, and returns its bytes and the digest

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/lab/grep"
+	"github.com/parley-chat/parley/test/lab/grep"
 )
 
 const erasedText = "text-to-erase"

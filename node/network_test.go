@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/internal/trust"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 // fabric is an in-memory network between the nodes of a test cluster. Tests cut and heal its links by

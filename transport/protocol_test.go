@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/parley-chat/parley/internal/lab/testtls"
+	"github.com/parley-chat/parley/test/lab/testtls"
 	"github.com/parley-chat/parley/transport"
 )
 

@@ -18,8 +18,8 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/certs"
-	"github.com/parley-chat/parley/internal/lab/pebble"
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/wait"
+	"github.com/parley-chat/parley/test/lab/pebble"
 )
 
 const day = 24 * time.Hour

@@ -21,7 +21,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/lab/pebble"
+	"github.com/parley-chat/parley/test/lab/pebble"
 )
 
 const domain = "chat.test"

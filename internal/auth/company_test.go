@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/lab/oidcprovider"
+	"github.com/parley-chat/parley/test/lab/oidcprovider"
 )
 
 const redirectURI, office = "https://chat.example.org/", "192.0.2.1"

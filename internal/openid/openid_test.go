@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	fake "github.com/parley-chat/parley/internal/lab/oidcprovider"
+	fake "github.com/parley-chat/parley/test/lab/oidcprovider"
 )
 
 const redirectURI = "https://chat.example.org/"

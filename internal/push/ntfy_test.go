@@ -12,7 +12,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/lab/pushservice"
+	"github.com/parley-chat/parley/test/lab/pushservice"
 )
 
 // useNtfy makes other.test an ntfy server, and gives each user a topic with that user's name. Users

@@ -21,8 +21,8 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/lab/pushservice"
 	"github.com/parley-chat/parley/internal/pause"
+	"github.com/parley-chat/parley/test/lab/pushservice"
 )
 
 var (

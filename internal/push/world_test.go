@@ -19,7 +19,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/lab/pushservice"
+	"github.com/parley-chat/parley/test/lab/pushservice"
 )
 
 // world is a state machine, a leader and a push service, in virtual time. Ann, Bob and Cy have logins

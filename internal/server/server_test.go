@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
 )
 
 // TestClientsUsePlainTCP checks that the client port refuses Multipath TCP. Only for plain TCP does

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/lab/bench"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/bench"
+	"github.com/parley-chat/parley/cmd/parley/local"
 )
 
 // system is a system under comparison.

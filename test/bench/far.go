@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/parley-chat/parley/internal/lab/netns"
+	"github.com/parley-chat/parley/test/lab/netns"
 )
 
 // farSettings are the values of the flags of `bench far`.

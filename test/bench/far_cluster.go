@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/parley-chat/parley/internal/lab/netns"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
 	"github.com/parley-chat/parley/internal/pause"
+	"github.com/parley-chat/parley/test/lab/netns"
 )
 
 // The nodes of a far cluster, as indexes. n4 stands beside n3, and runs only once it has been added.

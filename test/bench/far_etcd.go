@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
 )
 
 // farEtcd is a farClient for etcd. It writes a key for each message.

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/parley-chat/parley/internal/lab/bench"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/bench"
+	"github.com/parley-chat/parley/cmd/parley/local"
 )
 
 // serveIRC starts inspircd, which must be installed. It is a single server and stores nothing, so

@@ -21,12 +21,12 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/parley-chat/parley/internal/lab/bench"
+	"github.com/parley-chat/parley/cmd/parley/bench"
 )
 
 func main() {
 	if len(os.Args) > 1 && os.Args[1] == "serve" {
-		fmt.Fprintln(os.Stderr, "parley:", serve(os.Args[2:])) // internal/local looks for this prefix
+		fmt.Fprintln(os.Stderr, "parley:", serve(os.Args[2:])) // cmd/parley/local looks for this prefix
 		os.Exit(1)
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

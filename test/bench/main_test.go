@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/lab/bench"
+	"github.com/parley-chat/parley/cmd/parley/bench"
 )
 
 // TestMain lets the test binary run the servers of the other systems.

@@ -13,8 +13,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/parley-chat/parley/internal/lab/bench"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/bench"
+	"github.com/parley-chat/parley/cmd/parley/local"
 )
 
 // serveNATS starts a NATS server with JetStream and otherwise its defaults. With

@@ -6,8 +6,8 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
-	"github.com/parley-chat/parley/internal/lab/bench"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/bench"
+	"github.com/parley-chat/parley/cmd/parley/local"
 )
 
 // parleySystems returns two systems for each parley binary: one with the Go client, one with IRC clients.

@@ -36,7 +36,7 @@ type server struct {
 	state func() replicaState // nil if it does not replicate
 }
 
-// serve makes this process a server of another system, until it is killed. internal/local
+// serve makes this process a server of another system, until it is killed. cmd/parley/local
 // starts it with the flags of `parley serve`, and --kind.
 func serve(args []string) error {
 	var cfg serverConfig

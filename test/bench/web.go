@@ -7,7 +7,7 @@ import (
 
 	"github.com/coder/websocket"
 
-	"github.com/parley-chat/parley/internal/lab/bench"
+	"github.com/parley-chat/parley/cmd/parley/bench"
 )
 
 // dialWebClient returns a function that connects readers to the leader over WebSocket, as the web

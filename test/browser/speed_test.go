@@ -24,10 +24,10 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/coder/websocket"
 
-	"github.com/parley-chat/parley/internal/lab/proxy"
 	"github.com/parley-chat/parley/internal/pause"
 	"github.com/parley-chat/parley/test/internal/harness"
 	"github.com/parley-chat/parley/test/internal/webclient"
+	"github.com/parley-chat/parley/test/lab/proxy"
 )
 
 var compareFlag = flag.String("compare", "", "another parley `binary`, whose web client TestCompareSpeed measures beside this one's")

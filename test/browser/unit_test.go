@@ -13,7 +13,7 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/rogpeppe/go-internal/diff"
 
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/test/internal/webclient"
 )
 

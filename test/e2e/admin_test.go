@@ -13,9 +13,9 @@ import (
 	"testing"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/cmd/parley/local"
 	"github.com/parley-chat/parley/internal/certs"
-	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 

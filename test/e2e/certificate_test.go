@@ -14,11 +14,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/parley-chat/parley/cmd/parley/local"
 	"github.com/parley-chat/parley/internal/certs"
-	"github.com/parley-chat/parley/internal/lab/pebble"
-	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/test/internal/harness"
+	"github.com/parley-chat/parley/test/lab/pebble"
 )
 
 // The names of these tests have no address, except at pebble. So they use only the admin socket, and

@@ -8,8 +8,8 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
-	"github.com/parley-chat/parley/internal/lab/grep"
 	"github.com/parley-chat/parley/test/internal/harness"
+	"github.com/parley-chat/parley/test/lab/grep"
 )
 
 func TestNoFileHasATextAfterEraseAndCompact(t *testing.T) {

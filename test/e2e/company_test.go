@@ -20,11 +20,11 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/lab/oidcprovider"
-	"github.com/parley-chat/parley/internal/lab/pushservice"
-	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
+	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/test/internal/harness"
+	"github.com/parley-chat/parley/test/lab/oidcprovider"
+	"github.com/parley-chat/parley/test/lab/pushservice"
 )
 
 // object is a request or an answer in JSON.

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/lab/pushservice"
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/test/internal/harness"
+	"github.com/parley-chat/parley/test/lab/pushservice"
 )
 
 // TestPushToNtfy adds a topic through a follower, and presses the Confirm button of an urgent message

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley/internal/lab/check"
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/cmd/parley/chaos/check"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 // The flags of TestMatrix. make matrix sets them.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
-	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
+	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 

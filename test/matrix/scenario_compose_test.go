@@ -7,7 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 
-	"github.com/parley-chat/parley/internal/lab/check"
+	"github.com/parley-chat/parley/cmd/parley/chaos/check"
 )
 
 // composeScenarios returns the scenarios for the containers of docker-compose.yml. They leave the

@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/lab/sim"
-	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
+	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/node"
 	"github.com/parley-chat/parley/test/internal/harness"
+	"github.com/parley-chat/parley/test/lab/sim"
 )
 
 // damageScenarios returns the scenarios with corrupted files.

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/lab/faultfs"
-	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
+	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/test/internal/harness"
+	"github.com/parley-chat/parley/test/lab/faultfs"
 )
 
 // diskScenarios returns the scenarios with disks that fail, hang, are slow or are full.

@@ -12,10 +12,10 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
-	"github.com/parley-chat/parley/internal/lab/check"
-	"github.com/parley-chat/parley/internal/lab/netns"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/chaos/check"
+	"github.com/parley-chat/parley/cmd/parley/local"
 	"github.com/parley-chat/parley/test/internal/harness"
+	"github.com/parley-chat/parley/test/lab/netns"
 )
 
 // farScenarios returns the scenarios for nodes that are far apart. The nodes have no flags for that.

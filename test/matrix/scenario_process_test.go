@@ -7,7 +7,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
 	"github.com/parley-chat/parley/internal/pause"
 	"github.com/parley-chat/parley/test/internal/harness"
 )

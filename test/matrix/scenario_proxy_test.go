@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/parley-chat/parley/internal/lab/proxy"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
+	"github.com/parley-chat/parley/test/lab/proxy"
 )
 
 // proxyScenarios returns the scenarios with faulty TCP connections. A proxy in front of each node's

@@ -22,11 +22,11 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 	"github.com/parley-chat/parley/client"
-	"github.com/parley-chat/parley/internal/lab/netns"
-	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
+	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/test/internal/harness"
 	"github.com/parley-chat/parley/test/internal/webclient"
+	"github.com/parley-chat/parley/test/lab/netns"
 )
 
 // readerFailoverLimit is how soon a reader must continue at another node when its own is partitioned.

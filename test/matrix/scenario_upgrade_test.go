@@ -14,10 +14,10 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/parley-chat/parley/internal/lab/overlay"
-	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
+	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/test/internal/harness"
+	"github.com/parley-chat/parley/test/lab/overlay"
 )
 
 // upgradeScenarios returns the scenarios in which nodes run different binaries.

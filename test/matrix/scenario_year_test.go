@@ -14,9 +14,9 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
-	loadgen "github.com/parley-chat/parley/internal/lab/bench/load"
-	"github.com/parley-chat/parley/internal/lab/chaos"
-	"github.com/parley-chat/parley/internal/local"
+	loadgen "github.com/parley-chat/parley/cmd/parley/bench/load"
+	"github.com/parley-chat/parley/cmd/parley/chaos"
+	"github.com/parley-chat/parley/cmd/parley/local"
 	"github.com/parley-chat/parley/internal/trust"
 	"github.com/parley-chat/parley/test/internal/harness"
 )

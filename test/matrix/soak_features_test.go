@@ -15,8 +15,8 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/cmd/parley/chaos/check"
 	"github.com/parley-chat/parley/internal/backupdir"
-	"github.com/parley-chat/parley/internal/lab/check"
 	"github.com/parley-chat/parley/internal/pause"
 	"github.com/parley-chat/parley/test/internal/harness"
 )

@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/lab/netns"
-	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
+	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/node"
 	"github.com/parley-chat/parley/test/internal/harness"
+	"github.com/parley-chat/parley/test/lab/netns"
 )
 
 var soakFlag = flag.Duration("soak", 0, "how long TestSoak runs; 0: not at all")

@@ -19,7 +19,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
 	"github.com/parley-chat/parley/internal/pause"
 	"github.com/parley-chat/parley/wire"
 )

@@ -32,8 +32,8 @@ func levels() map[string]int {
 
 		"internal/progress": -1, // timeouts that measure the progress of a transfer
 
-		"api/parley":     0, // the core types
-		"internal/local": 0, // starts and stops node processes
+		"api/parley":       0, // the core types
+		"cmd/parley/local": 0, // starts and stops node processes
 
 		"wire":            1, // encoding of the classic and the framed protocol
 		"fsm":             1, // deterministic state
@@ -93,34 +93,34 @@ func levels() map[string]int {
 		"examples/bot": 5, // a bot that uses the Go client
 
 		// The test tools.
-		"internal/lab/wait":         -1, // how tests wait for events
-		"internal/lab/overlay":      -1, // builds variants of the binary
-		"internal/lab/pages":        -1, // bbolt files with wrong page numbers
-		"internal/lab/grep":         -1, // searches the files of nodes
-		"internal/lab/iflint":       -1, // a check of make lint
-		"internal/lab/pushservice":  -1, // checks and decrypts Web Push
-		"internal/lab/oidcprovider": -1, // an OpenID Connect provider that can misbehave
-		"internal/lab/netns":        0,  // networks of namespaces, whose links can be cut or long
-		"internal/lab/proxy":        0,  // TCP connections with faults
-		"internal/lab/faultfs":      0,  // disks with faults
-		"internal/lab/check":        1,  // the checkers
-		"internal/lab/pebble":       1,  // an ACME certificate authority
-		"internal/lab/bench/load":   1,  // what load generators share
-		"internal/lab/testtls":      2,  // both ends of a TLS connection
-		"internal/lab/chaos":        2,  // load, failures and verdict
-		"internal/lab/bench":        2,  // the load generator
-		"internal/lab/sim":          4,  // simulated clusters with faults
-		"internal/lab/mutants":      5,  // mutation testing
+		"internal/wait":          -1, // how tests wait for events
+		"test/lab/overlay":       -1, // builds variants of the binary
+		"test/lab/pages":         -1, // bbolt files with wrong page numbers
+		"test/lab/grep":          -1, // searches the files of nodes
+		"test/lab/iflint":        -1, // a check of make lint
+		"test/lab/pushservice":   -1, // checks and decrypts Web Push
+		"test/lab/oidcprovider":  -1, // an OpenID Connect provider that can misbehave
+		"test/lab/netns":         0,  // networks of namespaces, whose links can be cut or long
+		"test/lab/proxy":         0,  // TCP connections with faults
+		"test/lab/faultfs":       0,  // disks with faults
+		"cmd/parley/chaos/check": 1,  // the checkers
+		"test/lab/pebble":        1,  // an ACME certificate authority
+		"cmd/parley/bench/load":  1,  // what load generators share
+		"test/lab/testtls":       2,  // both ends of a TLS connection
+		"cmd/parley/chaos":       2,  // load, failures and verdict
+		"cmd/parley/bench":       2,  // the load generator
+		"test/lab/sim":           4,  // simulated clusters with faults
+		"test/lab/mutants":       5,  // mutation testing
 	}
 }
 
 // usesLab says which packages may import the test tools: other test tools, the tests, and the binary for
 // its commands chaos and bench.
 func usesLab(name string) bool {
-	return inLab(name) || owner(name) == "test" || name == "internal/cli/loadtest"
+	return inLab(name) || owner(name) == "test"
 }
 
-func inLab(name string) bool { return strings.HasPrefix(name, "internal/lab/") }
+func inLab(name string) bool { return strings.HasPrefix(name, "test/lab/") }
 
 // gateways lists what each gateway may import: the root package, its own protocol, and
 // never what is behind the Service.
@@ -161,7 +161,7 @@ func TestImportsCanFail(t *testing.T) {
 		{"wire/mux", module + "/client"}, // upwards
 		{"wire", module + "/unknown"},    // nowhere
 		{"wire", module + "/wire/mux"},   // upwards
-		{"internal/server", module + "/internal/lab/netns"},
+		{"internal/server", module + "/test/lab/netns"},
 		{"transport/classic", module + "/wire/mux"},
 		{"transport/classic", module + "/node"},
 		{"transport/rpc", module + "/wire"},
@@ -178,7 +178,7 @@ func TestImportsCanFail(t *testing.T) {
 		"node/internal/store":   {module + "/fsm"},
 		"node/internal/link":    {module + "/node/internal/store"},
 		"transport/framed":      {module, module + "/wire/mux"},
-		"internal/cli/loadtest": {module + "/internal/server", module + "/internal/lab/chaos"},
+		"internal/cli/loadtest": {module + "/internal/server", module + "/cmd/parley/chaos"},
 	}
 	if got := offences(fine); len(got) != 0 {
 		t.Errorf("complaints about what is allowed: %q", got)
@@ -313,7 +313,7 @@ func TestOnlyPackageNameComparesNames(t *testing.T) {
 	}
 	for file := range strings.Lines(string(files)) {
 		file = strings.TrimSpace(file)
-		if strings.HasSuffix(file, "_test.go") || strings.HasPrefix(file, "internal/name/") || inLab(file) || foldsText()[file] != "" {
+		if strings.HasSuffix(file, "_test.go") || strings.HasPrefix(file, "internal/name/") || inLab(file) || strings.HasPrefix(file, "cmd/parley/chaos/") || foldsText()[file] != "" {
 			continue
 		}
 		text, err := os.ReadFile(file)

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/test/internal/harness"
 )
 

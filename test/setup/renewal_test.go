@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley/internal/lab/pebble"
 	"github.com/parley-chat/parley/test/internal/harness"
+	"github.com/parley-chat/parley/test/lab/pebble"
 )
 
 // shortLifetime is that of the certificates in the tests of renewal. Nothing but time starts a renewal there,

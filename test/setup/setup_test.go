@@ -12,8 +12,8 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/parley-chat/parley/internal/lab/netns"
 	"github.com/parley-chat/parley/test/internal/harness"
+	"github.com/parley-chat/parley/test/lab/netns"
 )
 
 // allNodes are the nodes that [site.setUp] makes, in the order of its machines.

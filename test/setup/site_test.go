@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley/internal/lab/netns"
-	"github.com/parley-chat/parley/internal/lab/pebble"
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/test/internal/harness"
+	"github.com/parley-chat/parley/test/lab/netns"
+	"github.com/parley-chat/parley/test/lab/pebble"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/parley-chat/parley/client/parleytest"
-	"github.com/parley-chat/parley/internal/lab/netns"
+	"github.com/parley-chat/parley/test/lab/netns"
 	"github.com/parley-chat/parley/transport/classic"
 )
 

@@ -28,9 +28,9 @@ import (
 	"github.com/ergochat/irc-go/ircmsg"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
 	"github.com/parley-chat/parley/internal/server"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 const patience = wait.Timeout

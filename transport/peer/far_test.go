@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 // A near proxy accepts at once, so TCP's handshake does not show that the node behind it is far away.

@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/internal/progress"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 const stallTimeout = 10 * time.Second

@@ -19,8 +19,8 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
-	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/internal/trust"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 func TestMain(m *testing.M) {

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/internal/trust"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 var (

@@ -19,8 +19,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/internal/trust"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 // forged returns a certificate with the given public key. Its holder signs with another key.

@@ -25,7 +25,7 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 	"github.com/parley-chat/parley/client/parleytest"
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 // lose makes every Send fail n times, the first time after it has taken effect.

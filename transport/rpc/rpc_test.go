@@ -21,7 +21,7 @@ import (
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/transport"
 )
 

@@ -27,7 +27,7 @@ import (
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/internal/fair"
-	"github.com/parley-chat/parley/internal/lab/testtls"
+	"github.com/parley-chat/parley/test/lab/testtls"
 	"github.com/parley-chat/parley/transport"
 )
 

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 var eventually = wait.Until

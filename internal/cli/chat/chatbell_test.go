@@ -14,7 +14,7 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/internal/cli"
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 // bellScreen is a screen that passes the text of each message, and "ring" for each ring, to a channel.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 // typingScreen is a screen whose current line began at a fixed time.

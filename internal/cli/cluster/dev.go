@@ -17,9 +17,9 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/cmd/parley/local"
 	"github.com/parley-chat/parley/internal/cli"
 	"github.com/parley-chat/parley/internal/demo"
-	"github.com/parley-chat/parley/internal/local"
 )
 
 // devCluster implements 'parley dev', which runs and supervises a cluster on this machine.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/parley-chat/parley/cmd/parley/local"
 	"github.com/parley-chat/parley/internal/cli"
-	"github.com/parley-chat/parley/internal/local"
 	"github.com/parley-chat/parley/internal/pause"
 )
 

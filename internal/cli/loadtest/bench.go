@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/cmd/parley/bench"
 	"github.com/parley-chat/parley/internal/cli"
-	"github.com/parley-chat/parley/internal/lab/bench"
 )
 
 const benchHelp = `Bench measures how fast a cluster is for clients that use the client library. Sessions,

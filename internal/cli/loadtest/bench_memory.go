@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/parley-chat/parley/internal/lab/bench"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/bench"
+	"github.com/parley-chat/parley/cmd/parley/local"
 )
 
 // residentMetric is the Prometheus metric for a process's resident set size.

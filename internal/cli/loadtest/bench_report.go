@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/parley-chat/parley/cmd/parley/bench"
 	"github.com/parley-chat/parley/internal/cli"
-	"github.com/parley-chat/parley/internal/lab/bench"
 	"github.com/parley-chat/parley/internal/server"
 )
 

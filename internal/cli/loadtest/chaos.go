@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/parley-chat/parley/cmd/parley/bench/load"
+	"github.com/parley-chat/parley/cmd/parley/chaos"
 	"github.com/parley-chat/parley/internal/cli"
-	"github.com/parley-chat/parley/internal/lab/bench/load"
-	"github.com/parley-chat/parley/internal/lab/chaos"
 )
 
 const chaosHelp = `Chaos checks that a cluster keeps its promises while its nodes fail.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/parley-chat/parley/cmd/parley/chaos"
 	"github.com/parley-chat/parley/internal/cli"
-	"github.com/parley-chat/parley/internal/lab/chaos"
 )
 
 // mixed is the value of --fault that selects all faults that work without --kill-cmd.

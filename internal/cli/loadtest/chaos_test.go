@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/parley-chat/parley/cmd/parley/chaos"
+	"github.com/parley-chat/parley/cmd/parley/chaos/check"
 	"github.com/parley-chat/parley/internal/cli"
-	"github.com/parley-chat/parley/internal/lab/chaos"
-	"github.com/parley-chat/parley/internal/lab/check"
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 var chaosReport = chaos.Report{

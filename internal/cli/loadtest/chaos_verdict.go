@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/parley-chat/parley/cmd/parley/chaos"
+	"github.com/parley-chat/parley/cmd/parley/chaos/check"
 	"github.com/parley-chat/parley/internal/cli"
-	"github.com/parley-chat/parley/internal/lab/chaos"
-	"github.com/parley-chat/parley/internal/lab/check"
 )
 
 // chaosView prints the live output of 'parley chaos': a line for each event, and a status line.

@@ -1,5 +1,5 @@
 // Package loadtest implements the flags and reports of 'parley bench' and 'parley chaos'. The load
-// generators themselves are in internal/lab.
+// generators themselves are in test/lab.
 package loadtest
 
 import (

@@ -10,8 +10,8 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/internal/demo"
-	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/internal/server"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 // TestDemoPlaysForEachVisitor has two visitors, of whom only the first confirms. Then the demo is restarted.

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/parley-chat/parley/internal/lab/netns"
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/wait"
+	"github.com/parley-chat/parley/test/lab/netns"
 )
 
 // TestThreeMachines runs the commands of docs/operations.md: setup, restart, replacement, recover and

@@ -17,10 +17,10 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/parley-chat/parley/cmd/parley/local"
 	"github.com/parley-chat/parley/internal/cli"
-	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/internal/local"
 	"github.com/parley-chat/parley/internal/server"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 // TestMain installs the test binary as "parley" in PATH, for the scripts and for the clusters that

@@ -20,8 +20,8 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/internal/cli"
-	"github.com/parley-chat/parley/internal/lab/wait"
 	"github.com/parley-chat/parley/internal/server"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 // terminal is a pseudo-terminal with a program on it.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/parley-chat/parley/internal/lab/pages"
+	"github.com/parley-chat/parley/test/lab/pages"
 )
 
 const stageFile = stableFile + ".stage"

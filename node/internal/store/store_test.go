@@ -12,8 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/parley-chat/parley/internal/lab/pages"
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/internal/wait"
+	"github.com/parley-chat/parley/test/lab/pages"
 )
 
 func open(t *testing.T, path string, fresh bool) *Store {

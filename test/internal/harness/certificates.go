@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/parley-chat/parley/cmd/parley/local"
 	"github.com/parley-chat/parley/internal/certs"
-	"github.com/parley-chat/parley/internal/local"
 )
 
 // NodeCertificates returns the certificates that the nodes show to clients, as PEM. The nodes must

@@ -11,7 +11,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
 )
 
 // FileClient uploads and downloads files through the HTTP API of one node.

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/parley-chat/parley/internal/lab/wait"
-	"github.com/parley-chat/parley/internal/local"
+	"github.com/parley-chat/parley/cmd/parley/local"
 	"github.com/parley-chat/parley/internal/server"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 // AddToken runs 'parley member add' on a member, and returns the token for name.

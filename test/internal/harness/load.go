@@ -11,9 +11,9 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
-	"github.com/parley-chat/parley/internal/lab/check"
-	"github.com/parley-chat/parley/internal/lab/wait"
+	"github.com/parley-chat/parley/cmd/parley/chaos/check"
 	"github.com/parley-chat/parley/internal/pause"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 // Load sends and reads messages through the client library, and logs them so that their delivery
