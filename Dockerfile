@@ -26,7 +26,7 @@ ARG VERSION
 # /data inherits owner and mode. The binary itself belongs to root.
 RUN mkdir -p /out/program/bin /out/state/data \
  && chmod 0700 /out/state/data \
- && CGO_ENABLED=0 go build -trimpath -ldflags="-s -w -X github.com/parley-chat/parley/internal/server.version=$VERSION" -o /out/program/bin/parley ./cmd/parley
+ && CGO_ENABLED=0 go build -trimpath -ldflags="-s -w -X github.com/parley-chat/parley/cmd/parley/server.version=$VERSION" -o /out/program/bin/parley ./cmd/parley
 
 FROM scratch
 COPY --from=build /out/program/ /

@@ -40,7 +40,7 @@ func (g greeter) handle(ctx context.Context, nc net.Conn) {
 }
 
 // A new gateway is one package with a method Protocol. A node serves it when the protocol
-// is in the list in internal/server/gateways.go. There, its service is v.auth.Anonymous, which checks
+// is in the list in cmd/parley/server/gateways.go. There, its service is v.auth.Anonymous, which checks
 // what a client without a login may do.
 func Example() {
 	cluster := parleytest.NewFake()

@@ -13,7 +13,7 @@ import (
 	"github.com/rogpeppe/go-internal/diff"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/cli"
+	"github.com/parley-chat/parley/cmd/parley/cli"
 	"github.com/parley-chat/parley/internal/transcript"
 )
 

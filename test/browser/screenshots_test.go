@@ -13,7 +13,7 @@ import (
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 
-	"github.com/parley-chat/parley/internal/demo"
+	"github.com/parley-chat/parley/cmd/parley/cli/demo"
 	"github.com/parley-chat/parley/test/internal/harness"
 	"github.com/parley-chat/parley/test/internal/webclient"
 )

@@ -16,7 +16,7 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/cmd/parley/chaos/check"
-	"github.com/parley-chat/parley/internal/backupdir"
+	"github.com/parley-chat/parley/cmd/parley/cli/backupdir"
 	"github.com/parley-chat/parley/internal/pause"
 	"github.com/parley-chat/parley/test/internal/harness"
 )

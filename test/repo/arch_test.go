@@ -21,14 +21,14 @@ const module = "github.com/parley-chat/parley"
 // part of node, and so on. docs/architecture.md describes the packages.
 func levels() map[string]int {
 	return map[string]int{
-		"internal/name":  -1, // which names are valid, and which are the same
-		"internal/fold":  -1, // which texts are the same for a search
-		"internal/codec": -1, // CBOR for frames and log entries
-		"internal/pause": -1, // context-aware waiting
-		"internal/fair":  -1, // quotas, slots and CPU limits
-		"internal/disk":  -1, // crash-safe files, for the log and the state
-		"internal/photo": -1, // strips the location from photographs
-		"internal/trust": -1, // the keys of nodes, and join tokens
+		"internal/name":        -1, // which names are valid, and which are the same
+		"internal/fold":        -1, // which texts are the same for a search
+		"internal/codec":       -1, // CBOR for frames and log entries
+		"internal/pause":       -1, // context-aware waiting
+		"internal/fair":        -1, // quotas, slots and CPU limits
+		"internal/disk":        -1, // crash-safe files, for the log and the state
+		"cmd/parley/cli/photo": -1, // strips the location from photographs
+		"internal/trust":       -1, // the keys of nodes, and join tokens
 
 		"internal/progress": -1, // timeouts that measure the progress of a transfer
 
@@ -45,12 +45,12 @@ func levels() map[string]int {
 
 		"internal/transcript": 1, // a conversation as a document
 
-		"internal/acme":  2, // orders the certificate for clients
-		"internal/auth":  2, // who may do what
-		"internal/push":  2, // notifications to the devices of users
-		"internal/files": 2, // the bytes of files, on all nodes
-		"internal/watch": 2, // delivers new messages to their readers
-		"wire/mux":       2, // both ends of a framed connection
+		"cmd/parley/server/acme": 2, // orders the certificate for clients
+		"internal/auth":          2, // who may do what
+		"internal/push":          2, // notifications to the devices of users
+		"internal/files":         2, // the bytes of files, on all nodes
+		"internal/watch":         2, // delivers new messages to their readers
+		"wire/mux":               2, // both ends of a framed connection
 
 		"node":              3, // one node of the cluster
 		"client":            3, // the remote Service
@@ -58,9 +58,9 @@ func levels() map[string]int {
 		"transport/peer":    3, // mutual TLS between nodes
 		"client/parleytest": 3, // the fake and the conformance suite
 
-		"internal/backupdir": 3, // a directory of backups
+		"cmd/parley/cli/backupdir": 3, // a directory of backups
 
-		"internal/demo": 4, // the incident of 'parley dev --demo'
+		"cmd/parley/cli/demo": 4, // the incident of 'parley dev --demo'
 
 		"transport/classic": 4, // the gateway for classic clients
 		"transport/framed":  4, // the gateway for framed clients
@@ -69,9 +69,9 @@ func levels() map[string]int {
 
 		"transport/web": 5, // the gateway for HTTP, with the calls of gRPC
 
-		"internal/server": 6, // a running node
+		"cmd/parley/server": 6, // a running node
 
-		"internal/cli": 7, // flags, output and connections, for all commands
+		"cmd/parley/cli": 7, // flags, output and connections, for all commands
 
 		// Tests with real processes.
 		"test":         7, // test/internal: their shared helpers
@@ -81,13 +81,13 @@ func levels() map[string]int {
 		"test/matrix":  8, // faults under load
 		"test/setup":   8, // the manual, with an ACME authority
 
-		"internal/cli/chat":     8, // commands for users and bots
-		"internal/cli/admin":    8, // commands for administrators
-		"internal/cli/cluster":  8, // commands that run and inspect nodes
-		"internal/cli/loadtest": 8, // the commands chaos and bench
+		"cmd/parley/cli/chat":     8, // commands for users and bots
+		"cmd/parley/cli/admin":    8, // commands for administrators
+		"cmd/parley/cli/cluster":  8, // commands that run and inspect nodes
+		"cmd/parley/cli/loadtest": 8, // the commands chaos and bench
 
-		"internal/cli/root": 9,  // the command tree
-		"cmd/parley":        10, // the binary
+		"cmd/parley/cli/root": 9,  // the command tree
+		"cmd/parley":          10, // the binary
 
 		"examples/go":  5, // how to use the gRPC services
 		"examples/bot": 5, // a bot that uses the Go client
@@ -161,7 +161,7 @@ func TestImportsCanFail(t *testing.T) {
 		{"wire/mux", module + "/client"}, // upwards
 		{"wire", module + "/unknown"},    // nowhere
 		{"wire", module + "/wire/mux"},   // upwards
-		{"internal/server", module + "/test/lab/netns"},
+		{"cmd/parley/server", module + "/test/lab/netns"},
 		{"transport/classic", module + "/wire/mux"},
 		{"transport/classic", module + "/node"},
 		{"transport/rpc", module + "/wire"},
@@ -173,12 +173,12 @@ func TestImportsCanFail(t *testing.T) {
 		}
 	}
 	fine := map[string][]string{
-		"api/parley":            {"context", "log/slog"},
-		"node":                  {module, module + "/fsm", module + "/node/internal/store", "github.com/hashicorp/raft"},
-		"node/internal/store":   {module + "/fsm"},
-		"node/internal/link":    {module + "/node/internal/store"},
-		"transport/framed":      {module, module + "/wire/mux"},
-		"internal/cli/loadtest": {module + "/internal/server", module + "/cmd/parley/chaos"},
+		"api/parley":              {"context", "log/slog"},
+		"node":                    {module, module + "/fsm", module + "/node/internal/store", "github.com/hashicorp/raft"},
+		"node/internal/store":     {module + "/fsm"},
+		"node/internal/link":      {module + "/node/internal/store"},
+		"transport/framed":        {module, module + "/wire/mux"},
+		"cmd/parley/cli/loadtest": {module + "/cmd/parley/server", module + "/cmd/parley/chaos"},
 	}
 	if got := offences(fine); len(got) != 0 {
 		t.Errorf("complaints about what is allowed: %q", got)
@@ -279,11 +279,11 @@ func foldsText() map[string]string {
 	return map[string]string{
 		"api/parley/attributes.go":              "truth values",
 		"transport/irc/urgent.go":               "the word that confirms",
-		"internal/acme/plan.go":                 "domain names",
-		"internal/cli/cluster/init.go":          "domain names",
-		"internal/cli/cluster/machine_dns.go":   "domain names",
-		"internal/cli/terminal.go":              "yes and no",
-		"internal/cli/chat/chatline.go":         "commands",
+		"cmd/parley/server/acme/plan.go":        "domain names",
+		"cmd/parley/cli/cluster/init.go":        "domain names",
+		"cmd/parley/cli/cluster/machine_dns.go": "domain names",
+		"cmd/parley/cli/terminal.go":            "yes and no",
+		"cmd/parley/cli/chat/chatline.go":       "commands",
 		"internal/fold/fold.go":                 "words to search for",
 		"internal/transcript/search.go":         "filters",
 		"fsm/query_pattern.go":                  "patterns",
@@ -295,7 +295,7 @@ func foldsText() map[string]string {
 		"transport/web/internal/post/fields.go": "names of JSON fields",
 		"transport/web/internal/post/paging.go": "priorities and severities",
 		"transport/web/guard.go":                "domain names",
-		"internal/server/admincompany.go":       "domain names",
+		"cmd/parley/server/admincompany.go":     "domain names",
 		"internal/auth/password.go":             "passwords",
 		"examples/bot/main.go":                  "its own name, because a copy of it cannot import package name",
 

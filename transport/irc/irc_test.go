@@ -29,7 +29,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/cmd/parley/local"
-	"github.com/parley-chat/parley/internal/server"
+	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/internal/wait"
 )
 

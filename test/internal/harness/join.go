@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/parley-chat/parley/cmd/parley/local"
-	"github.com/parley-chat/parley/internal/server"
+	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/internal/wait"
 )
 

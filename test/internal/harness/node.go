@@ -13,7 +13,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/parley-chat/parley/internal/server"
+	"github.com/parley-chat/parley/cmd/parley/server"
 )
 
 // runNode is `parley serve` with extra flags for internal settings, such as the checkpoint size.

@@ -1,0 +1,303 @@
+package admin
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"net/url"
+	"os"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley/cmd/parley/cli"
+	"github.com/parley-chat/parley/cmd/parley/server"
+	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/name"
+	"github.com/parley-chat/parley/internal/transcript"
+)
+
+func (r *adminCmd) companyLoginCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "company-login",
+		Short: "Let people log in at the company's OpenID Connect provider",
+		Long: `Company-login shows the provider at which people log in, and the redirect URIs to register
+there. It also shows them before a provider is set.
+
+The provider only lets people in. Passwords and tokens work while it is down, and
+'parley admin sync' disables those who have left.`,
+		Args: cli.OnlySubcommands,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return runAction(cmd, r, "company-login", server.AdminArgs{}, r.showCompanyLogin)
+		},
+	}
+	cmd.AddCommand(r.setCompanyLoginCmd(), r.revokeSinceCmd(), &cobra.Command{
+		Use:   "off",
+		Short: "Turn company login off; passwords, tokens and links stay",
+		Args:  cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return runRestriction(cmd, r, "company-login-off", server.AdminArgs{}, func(server.AdminCompanyLogin) error {
+				_, err := fmt.Fprintln(r.Stdout, "company login is off\n"+
+					"Passwords and tokens still work. After a break-in, see 'parley admin company-login revoke --help'.")
+				return err
+			})
+		},
+	})
+	return cmd
+}
+
+func (r *adminCmd) setCompanyLoginCmd() *cobra.Command {
+	var args server.AdminArgs
+	var secretFile string
+	cmd := &cobra.Command{
+		Use:   "set --issuer URL --client-id ID --client-secret-file FILE",
+		Short: "Turn company login on, or replace all its settings",
+		Long: `Set checks that the provider answers, stores the settings for all nodes, and prints the
+redirect URIs to register at the provider. No node needs a restart.
+
+Whoever controls the provider can then log in as any linked user.`,
+		Args: cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if args.Issuer == "" || args.ClientID == "" {
+				return cli.Usagef("%s: --issuer and --client-id are needed", cmd.CommandPath())
+			}
+			secret, err := cli.ReadSecret(secretFile, cli.ClientSecretEnv)
+			if err != nil {
+				return err
+			}
+			args.ClientSecret = string(secret)
+			if err := r.checkReplacement(cmd, args); err != nil {
+				return r.ReportJSON(r.json, err)
+			}
+			if secret == "" {
+				fmt.Fprintln(r.Stderr, "warning: without --client-secret-file, the provider must know Parley as a public client")
+			}
+			return runAction(cmd, r, "company-login-set", args, r.showCompanyLogin)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&args.Issuer, "issuer", "", "the provider's `URL`, exactly as it calls itself")
+	f.StringVar(&args.ClientID, "client-id", "", "`ID` of Parley at the provider")
+	f.StringVar(&secretFile, "client-secret-file", "", "`file` with Parley's secret at the provider, instead of "+cli.ClientSecretEnv)
+	f.StringVar(&args.Group, "group", "", "let in only the members of this `group` (default: all whom the provider knows)")
+	f.StringVar(&args.ProviderName, "name", "", "`name` on the button \"Log in with ...\" (default: the issuer's host)")
+	f.Lookup("name").Annotations = map[string][]string{cli.CommandLineOnly: nil} // elsewhere, it is the name of the node
+	return cmd
+}
+
+// checkReplacement guards against two mistakes in settings that replace earlier ones: a forgotten setting, and
+// another issuer.
+func (r *adminCmd) checkReplacement(cmd *cobra.Command, args server.AdminArgs) error {
+	var old server.AdminCompanyLogin
+	if err := r.call(cmd.Context(), "company-login", server.AdminArgs{}, &old); err != nil {
+		return err
+	}
+	if old.Group != "" && !cmd.Flags().Changed("group") {
+		return cli.Usagef("so far, only the group %q got in: give --group again, or --group '' to let in all whom the provider knows", old.Group)
+	}
+	if old.On && old.Issuer == args.Issuer && old.ClientID == args.ClientID {
+		if old.HasSecret && args.ClientSecret == "" && !cmd.Flags().Changed("client-secret-file") {
+			return cli.Usagef("so far, the client had a secret: give --client-secret-file again, or --client-secret-file '' for a public client")
+		}
+		if issuer, err := url.Parse(old.Issuer); err == nil && old.Name != issuer.Hostname() && !cmd.Flags().Changed("name") {
+			return cli.Usagef("so far, the provider was named %q: give --name again, or --name '' to use the issuer's host", old.Name)
+		}
+	}
+	if old.Issuer != "" && old.Issuer != args.Issuer {
+		fmt.Fprintf(r.Stderr, "warning: the links to %s do not work at another issuer: people link their users again, or root does\n", cli.Escape(old.Issuer))
+	}
+	return nil
+}
+
+func (r *adminCmd) showCompanyLogin(c server.AdminCompanyLogin) error {
+	lines := []string{"company login is off"}
+	if c.On {
+		lines = []string{"company login is on: \"Log in with " + c.Name + "\""}
+	}
+	if c.Issuer != "" {
+		lines = append(lines, "issuer: "+c.Issuer, "client ID: "+c.ClientID,
+			"group: "+cmp.Or(c.Group, "none, so all whom the provider knows get in"))
+	}
+	if c.Sync != nil {
+		lines = append(lines, "sync: "+cli.DescribeSync(*c.Sync))
+	}
+	lines = append(lines, "redirect URIs to register at the provider:")
+	for _, uri := range c.RedirectURIs {
+		lines = append(lines, "  "+uri)
+	}
+	return cli.PrintNames(r.Stdout, lines)
+}
+
+func (r *adminCmd) revokeSinceCmd() *cobra.Command {
+	var since string
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "revoke --since TIME",
+		Short: "After a break-in at the provider, end all passwords and tokens made since then",
+		Long: `Revoke locks out an intruder who has controlled the provider. In one step, it turns company
+login off, and ends every password, token, webhook and device that was made since TIME, and
+the invitations and reset links of administrators. That concerns users without a link, too:
+an intruder can reach them through an administrator. Older passwords and tokens stay.
+
+Without --yes, it only lists what would end.`,
+		Args: cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			t, err := transcript.ParseTime(since, time.Now())
+			if err != nil {
+				return cli.Usagef("--since: %w", err)
+			}
+			args := server.AdminArgs{Since: t, Yes: yes}
+			if !yes {
+				return runAction(cmd, r, "company-login-revoke", args, r.showRevocation)
+			}
+			return runRestriction(cmd, r, "company-login-revoke", args, r.showRevocation)
+		},
+	}
+	cmd.Flags().StringVar(&since, "since", "", "a `time` before the break-in, such as "+transcript.TimeExamples)
+	cmd.Flags().BoolVar(&yes, "yes", false, "end what the command lists")
+	return cmd
+}
+
+func (r *adminCmd) showRevocation(rev server.AdminRevocation) error {
+	w := tabwriter.NewWriter(r.Stdout, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(w, "made since %s UTC:\n", rev.Since.UTC().Format(time.DateTime))
+	for _, c := range rev.Credentials {
+		fmt.Fprintf(w, "  %s\t%s\n", cli.Escape(c.Name), describeCredentials(c))
+	}
+	if len(rev.Credentials) == 0 {
+		fmt.Fprintln(w, "  no password, token, webhook or device")
+	}
+	if len(rev.Linked) > 0 {
+		fmt.Fprintf(w, "linked since then, so check who they are: %s\n", cli.Escape(strings.Join(rev.Linked, ", ")))
+	}
+	if rev.Revoked {
+		fmt.Fprintln(w, "These credentials have ended, with the invitations and reset links of administrators. Company login is off.\n"+
+			"Who has lost a password needs 'parley admin reset USER', or 'parley admin passwd USER'.\n"+
+			"Replace each webhook that has ended, or its alerts are lost: see 'parley token issue --help'.")
+	} else {
+		fmt.Fprintln(w, "Nothing has changed. --yes ends these credentials, and turns company login off.")
+	}
+	return w.Flush()
+}
+
+func describeCredentials(c fsm.NewCredentials) string {
+	var has []string
+	if c.Password {
+		has = append(has, "password")
+	}
+	if name.IsRoom(c.Name) {
+		has = append(has, fmt.Sprintf("webhooks: %d, with the labels %q", c.Tokens, c.Labels))
+	} else if c.Tokens > 0 {
+		has = append(has, fmt.Sprintf("tokens: %d", c.Tokens))
+	}
+	if c.Devices > 0 {
+		has = append(has, fmt.Sprintf("devices: %d", c.Devices))
+	}
+	return strings.Join(has, ", ")
+}
+
+func (r *adminCmd) linkCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:   "link USER ADDRESS",
+		Short: "Give an existing user to the person with this email address at the company",
+		Long: `Link reserves a user for an email address. The first company login with that address gets
+the user, if the provider has verified the address and the person has no user yet.
+
+If the user is linked already, only the address that 'parley admin sync' looks for changes.`,
+		Args: cli.ExactArgs("the user's name", "the email address"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runAction(cmd, r, "user-link", server.AdminArgs{User: args[0], Address: args[1]}, func(l server.AdminLink) error {
+				format := "%s is reserved for the first company login of %s\n"
+				if l.Linked {
+					format = "%s stays linked to the same person, and has the address %s\n"
+				}
+				_, err := fmt.Fprintf(r.Stdout, format, cli.Escape(l.User), cli.Escape(l.Address))
+				return err
+			})
+		},
+	}
+}
+
+func (r *adminCmd) unlinkCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:   "unlink USER",
+		Short: "Separate a user from company login; the password and the tokens stay",
+		Args:  cli.ExactArgs("the user's name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runRestriction(cmd, r, "user-unlink", server.AdminArgs{User: args[0]},
+				r.printValue("unlinked %s, whom 'parley admin sync' no longer disables"))
+		},
+	}
+}
+
+func (r *adminCmd) syncCmd() *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "sync FILE",
+		Short: "Disable the linked users who no longer work at the company",
+		Long: `Sync reads the list of all who work at the company, and disables the linked users who are
+not in it. FILE has one email address, or one "sub" of the provider, on each line. Empty
+lines and those that begin with # are skipped. FILE - is the standard input.
+
+It refuses an empty list. It needs --yes to disable all linked users, or more than three who
+are also over a tenth of them. It enables nobody, and leaves users without a link alone.`,
+		Args: cli.ExactArgs("the file with the addresses"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			staff, err := readStaff(args[0], r.Stdin)
+			if err != nil {
+				return err
+			}
+			return runRestriction(cmd, r, "company-sync", server.AdminArgs{Staff: staff, Yes: yes}, r.showSync)
+		},
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "also disable many users, or all")
+	return cmd
+}
+
+// readStaff returns the entries in the file of 'parley admin sync'.
+func readStaff(file string, stdin io.Reader) (staff []string, err error) {
+	var text []byte
+	if file == "-" {
+		text, err = io.ReadAll(stdin)
+	} else {
+		text, err = os.ReadFile(file)
+	}
+	if err != nil {
+		return nil, cli.Usagef("%w", err)
+	}
+	const byteOrderMark = "\uFEFF" // exports on Windows begin with it
+	for line := range strings.Lines(strings.TrimPrefix(string(text), byteOrderMark)) {
+		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
+			staff = append(staff, line)
+		}
+	}
+	return staff, nil
+}
+
+func (r *adminCmd) showSync(s server.AdminSync) error {
+	for _, l := range s.Disabled {
+		user := cli.Escape(l.User)
+		fmt.Fprintf(r.Stdout, "disabled %s (%s)\n", user, cmp.Or(cli.Escape(l.Address), "no verified address"))
+		if len(l.Webhooks) == 0 {
+			continue
+		}
+		fmt.Fprintf(r.Stdout, "webhooks that are still valid; revoke them with 'parley admin disable %s --webhooks':\n", user)
+		if err := cli.PrintTokens(r.Stdout, l.Webhooks); err != nil {
+			return err
+		}
+	}
+	for _, address := range s.Shared {
+		fmt.Fprintf(r.Stderr, "warning: several users have the address %s, and all of them stay: see 'parley admin users'\n", cli.Escape(address))
+	}
+	if len(s.Unknown) > 0 {
+		fmt.Fprintf(r.Stderr, "warning: lines that are neither an address nor the sub of a linked user: %d, such as %.80q. "+
+			"If that is an error message, the list may be incomplete: undo with 'parley admin enable USER'\n", len(s.Unknown), s.Unknown[0])
+	}
+	if len(s.StillDisabled) > 0 {
+		fmt.Fprintf(r.Stdout, "in the list, but disabled until 'parley admin enable USER': %s\n", cli.Escape(strings.Join(s.StillDisabled, ", ")))
+	}
+	_, err := fmt.Fprintf(r.Stdout, "linked users in the list: %d, newly disabled: %d\n", s.Staying, len(s.Disabled))
+	return err
+}

@@ -1,0 +1,111 @@
+package admin
+
+import (
+	"cmp"
+	"fmt"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley/cmd/parley/cli"
+	"github.com/parley-chat/parley/cmd/parley/server"
+)
+
+func (r *adminCmd) inviteCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "invite",
+		Short: "Create, list and revoke invitations",
+		Args:  cli.OnlySubcommands,
+		RunE:  cli.ShowHelp,
+	}
+	cmd.AddCommand(r.inviteAddCmd(), r.inviteListCmd(), &cobra.Command{
+		Use:   "revoke ID",
+		Short: "Revoke an invitation",
+		Args:  cli.ExactArgs("the invitation's id"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runAction(cmd, r, "invite-revoke", server.AdminArgs{ID: args[0]}, r.printValue("revoked %s"))
+		},
+	})
+	return cmd
+}
+
+func (r *adminCmd) inviteAddCmd() *cobra.Command {
+	var a server.AdminArgs
+	cmd := &cobra.Command{
+		Use:   "add",
+		Short: "Create an invitation and print its link, once",
+		Long: `Add creates an invitation, and prints a link to the web client. Other clients take the whole
+link, or the code after '#invite='.
+
+With --admin, the new user is an administrator and owns #lobby. Such an invitation has one use,
+and replaces an unused one.`,
+		Args: cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return runAction(cmd, r, "invite-add", a, func(i server.AdminInvite) error { return r.printLink(i.Link, i.Expires) })
+		},
+	}
+	cmd.Flags().Uint32Var(&a.Uses, "uses", 1, "`number` of users that can be created with it")
+	cmd.Flags().StringVar(&a.Expires, "expires", "7d", "`duration` after which it expires, such as 12h; 0 for never")
+	cmd.Flags().BoolVar(&a.Admin, "admin", false, "make its user an administrator")
+	return cmd
+}
+
+func (r *adminCmd) inviteListCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:   "list",
+		Short: "List the invitations that can still be used",
+		Args:  cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return runAction(cmd, r, "invite-list", server.AdminArgs{}, func(res struct {
+				Invites []server.AdminInvite `json:"invites"`
+			}) error {
+				w := tabwriter.NewWriter(r.Stdout, 0, 0, 2, ' ', 0)
+				for _, i := range res.Invites {
+					origin := "by " + cmp.Or(cli.Escape(i.Creator), "root on a node")
+					if i.Admin {
+						origin += ", makes an administrator"
+					}
+					fmt.Fprintf(w, "%s\t%d left\t%s\t%s\n", i.ID, i.Uses, describeExpiry(i.Expires), origin)
+				}
+				return w.Flush()
+			})
+		},
+	}
+}
+
+func (r *adminCmd) resetCmd() *cobra.Command {
+	var expires string
+	cmd := &cobra.Command{
+		Use:   "reset USER",
+		Short: "Create a link with which a user sets a new password, and print it, once",
+		Long: `Reset creates a link to the web client, with which a user sets a new password. It works once,
+and replaces the user's previous link. When it is used, the user's devices are notified. Then
+they are removed, and all logins and tokens of the user end, except webhooks.
+
+There are no reset links for administrators: use 'parley admin passwd'.`,
+		Args: cli.ExactArgs("the user's name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			request := server.AdminArgs{User: args[0], Expires: expires}
+			return runAction(cmd, r, "reset-add", request, func(res server.AdminReset) error { return r.printLink(res.Link, res.Expires) })
+		},
+	}
+	cmd.Flags().StringVar(&expires, "expires", "1d", "`duration` after which it expires, such as 12h; at most 7d")
+	return cmd
+}
+
+// printLink prints a link alone on stdout, so that scripts can take it, and its expiry on stderr.
+func (r *adminCmd) printLink(link string, expires time.Time) error {
+	if _, err := fmt.Fprintln(r.Stdout, cli.Escape(link)); err != nil {
+		return err
+	}
+	fmt.Fprintln(r.Stderr, "the link", describeExpiry(expires))
+	return nil
+}
+
+func describeExpiry(t time.Time) string {
+	if t.IsZero() {
+		return "never expires"
+	}
+	return "expires " + t.Local().Format(time.DateTime)
+}

@@ -1,0 +1,176 @@
+package chat
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/cmd/parley/cli"
+	"github.com/parley-chat/parley/cmd/parley/server"
+)
+
+func newTokenCmd(a *cli.App) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "token",
+		Short: "Create, list and revoke tokens for bots and webhooks",
+		Long: `A token lets a bot act as a user, within its scope, until the token expires or is
+revoked. Bots pass it in PARLEY_TOKEN or --token-file. Only a user with a password can have
+tokens: set one with 'parley passwd'.
+
+A send-only token for one room is a webhook. It belongs to the room, and posts under the room's
+name. It stays valid when its creator leaves, and is revoked when its creator is kicked or banned.`,
+		Args: cli.OnlySubcommands,
+		RunE: cli.ShowHelp,
+	}
+	cmd.AddCommand(newTokenIssueCmd(a), newTokenListCmd(a), newTokenRevokeCmd(a))
+	return cmd
+}
+
+func newTokenIssueCmd(a *cli.App) *cobra.Command {
+	q := &cli.ClientCmd{App: a}
+	var scope, room, label string
+	var expires time.Duration
+	var urgent bool
+	cmd := &cobra.Command{
+		Use:   "issue",
+		Short: "Create a token and print it, once",
+		Args:  cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.Flags().Changed("room") && room == "" {
+				return cli.Usagef("--room: the name of the room is empty")
+			}
+			t := parley.Token{Room: room, Label: label, Urgent: urgent}
+			var err error
+			if t.Scope, err = parley.ParseScope(scope); err != nil {
+				return cli.Usagef("--scope: %w", err)
+			}
+			if urgent && !t.IsWebhook() {
+				return cli.Usagef("--urgent is for webhooks: add --room '#ROOM' --scope send-only")
+			}
+			if expires < 0 {
+				return cli.Usagef("--expires: %v must not be negative", expires)
+			}
+			if expires > 0 {
+				t.Expires = time.Now().Add(expires)
+			}
+			return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, s cli.Session) error {
+				text := t.Issue(user)
+				_, err := s.Do(ctx, parley.AddToken{User: user, Token: t})
+				answer := map[string]any{"user": user, "id": t.Hash.ID().String(), "token": string(text)}
+				if !t.IsWebhook() {
+					return q.PrintResult(err, answer, "%s", string(text))
+				}
+				scheme := "http"
+				if q.UsesTLS() {
+					scheme = "https"
+				}
+				_, node := c.Node()
+				hook := fmt.Sprintf("%s://%s/hooks/%s", scheme, node, string(text))
+				answer["url"] = hook
+				urls := "URL for webhooks: " + hook
+				if urgent {
+					answer["urgent_url"] = hook + "?urgent"
+					urls += "\nURL that pages:   " + hook + "?urgent"
+				}
+				return q.PrintResult(err, answer, "%s\n%s", string(text), urls)
+			})
+		},
+	}
+	q.AddFlags(cmd)
+	f := cmd.Flags()
+	f.StringVar(&scope, "scope", parley.ScopeFull.String(), "`scope` of the token: full, send-only or read-only")
+	f.StringVar(&room, "room", "",
+		"the only `room` that the token can be used for, such as '#ops'; needs --scope send-only or read-only")
+	f.StringVar(&label, "label", "", "`description` for people, at most 64 bytes")
+	f.BoolVar(&urgent, "urgent", false, "let the webhook page: a post to its URL with ?urgent is an urgent message")
+	f.DurationVar(&expires, "expires", 0, "`time` until the token expires (0 = never)")
+	return cmd
+}
+
+func newTokenListCmd(a *cli.App) *cobra.Command {
+	q := &cli.ClientCmd{App: a}
+	var room string
+	cmd := &cobra.Command{
+		Use:   "list",
+		Short: "List a user's tokens, or the webhooks of a room",
+		Args:  cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, _ cli.Session) error {
+				r, err := parley.Ask(ctx, c, parley.Tokens{User: user, Room: room})
+				if err != nil {
+					return err
+				}
+				tokens := server.DescribeTokens(r.Tokens)
+				if q.JSON {
+					return q.PrintJSON(map[string]any{"tokens": tokens})
+				}
+				return cli.PrintTokens(q.Stdout, tokens)
+			})
+		},
+	}
+	q.AddReadFlags(cmd)
+	cmd.Flags().StringVar(&room, "room", "", "list the webhooks of this `room`, and their creators")
+	return cmd
+}
+
+func newTokenRevokeCmd(a *cli.App) *cobra.Command {
+	q := &cli.ClientCmd{App: a}
+	var all bool
+	var room string
+	cmd := &cobra.Command{
+		Use:   "revoke [ID]",
+		Short: "Revoke a token",
+		Args:  cli.MaxArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var id parley.TokenID
+			var err error
+			switch {
+			case all == (len(args) > 0):
+				return cli.Usagef("parley token revoke: give ID, as 'parley token list' shows it, or --all")
+			case !all:
+				if id, err = parley.ParseTokenID(args[0]); err != nil {
+					return cli.Usagef("%w", err)
+				}
+			}
+			return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, s cli.Session) error {
+				unreachable := unreachableNodes(ctx, c) // first, because the revocation may end this login
+				_, err := s.Do(ctx, parley.RevokeToken{User: user, ID: id, Room: room})
+				if parley.CodeOf(err) == parley.CodeNoSuchToken && room == "" {
+					err = fmt.Errorf("%w; for a webhook that somebody else has created, add --room '#ROOM'", err)
+				}
+				if err == nil && len(unreachable) > 0 {
+					fmt.Fprintf(q.Stderr, "warning: probably not applied on %s. Until it is back with a majority, such a node "+
+						"lets people read with the revoked tokens. If one was stolen, tell an administrator.\n",
+						cli.Escape(strings.Join(unreachable, ", ")))
+				}
+				return q.PrintResult(err, map[string]any{"user": user}, "revoked")
+			})
+		},
+	}
+	q.AddFlags(cmd)
+	cmd.Flags().BoolVar(&all, "all", false, "revoke all tokens of the user")
+	cmd.Flags().StringVar(&room, "room", "", "only webhooks of this `room`; a moderator can revoke those of others")
+	return cmd
+}
+
+// unreachableNodes returns the names of the nodes that the cluster's status shows as unreachable. It
+// returns none if there is no status within half of ctx's time, so that the revocation is still sent.
+func unreachableNodes(ctx context.Context, c *client.Client) (names []string) {
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+	}
+	status, _ := c.Get(ctx, parley.Status{})
+	for _, n := range status.Nodes {
+		if !n.Reachable {
+			names = append(names, n.ID)
+		}
+	}
+	return names
+}
