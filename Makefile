@@ -89,11 +89,11 @@ sim: ## simulate SEEDS (1000) clusters with clients and as many with changing me
 
 .PHONY: model-files
 model-files: ## search 20,000 random schedules for one that loses a file; SEED=n is the first seed
-	cd internal/files && $(GO) test -run '^TestModel$$' -count=1 -v -schedules 20000 -seed $(SEED)
+	cd node/files && $(GO) test -run '^TestModel$$' -count=1 -v -schedules 20000 -seed $(SEED)
 
 .PHONY: model-urgent
 model-urgent: ## search 2,000 random schedules for an urgent message that ends in silence, or whose report lies; SEED=n is the first seed
-	cd internal/push && $(GO) test -run '^TestUrgentSearch$$' -count=1 -v -timeout 60m -schedules 2000 -seed $(SEED)
+	cd node/push && $(GO) test -run '^TestUrgentSearch$$' -count=1 -v -timeout 60m -schedules 2000 -seed $(SEED)
 
 # ROW is an alias of SCENARIO.
 .PHONY: matrix

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/auth"
+	"github.com/parley-chat/parley/transport/auth"
 )
 
 // guarded makes the servers of a cluster ask for logins.

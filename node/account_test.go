@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/auth"
+	"github.com/parley-chat/parley/transport/auth"
 )
 
 // The login of a deleted user becomes invalid on every node, even if a new user has the same name.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/fair"
-	"github.com/parley-chat/parley/internal/files"
+	"github.com/parley-chat/parley/node/files"
 	"github.com/parley-chat/parley/node/internal/store"
 )
 

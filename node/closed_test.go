@@ -8,7 +8,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/auth"
+	"github.com/parley-chat/parley/transport/auth"
 )
 
 func startClosed(cfg *Config) { cfg.StartClosed = true }

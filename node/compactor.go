@@ -11,8 +11,8 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/files"
 	"github.com/parley-chat/parley/internal/pause"
+	"github.com/parley-chat/parley/node/files"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/auth"
+	"github.com/parley-chat/parley/transport/auth"
 )
 
 func TestConformanceLeader(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/files"
 	"github.com/parley-chat/parley/internal/pause"
+	"github.com/parley-chat/parley/node/files"
 )
 
 var _ parley.Files = (*Node)(nil)

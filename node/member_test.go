@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/auth"
+	"github.com/parley-chat/parley/transport/auth"
 )
 
 // A node whose data is lost rejoins under a new server ID. Until then, it must not answer for the

@@ -38,13 +38,13 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/fsm/watch"
 	"github.com/parley-chat/parley/internal/fair"
-	"github.com/parley-chat/parley/internal/files"
 	"github.com/parley-chat/parley/internal/pause"
-	"github.com/parley-chat/parley/internal/push"
-	"github.com/parley-chat/parley/internal/watch"
+	"github.com/parley-chat/parley/node/files"
 	"github.com/parley-chat/parley/node/internal/link"
 	"github.com/parley-chat/parley/node/internal/store"
+	"github.com/parley-chat/parley/node/push"
 )
 
 // ErrDamaged is wrapped by every error that reports corruption in the data directory.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/files"
+	"github.com/parley-chat/parley/node/files"
 	"github.com/parley-chat/parley/node/internal/store"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/watch"
+	"github.com/parley-chat/parley/fsm/watch"
 )
 
 // Fault is a failure of one command. The zero Fault is none.

@@ -35,21 +35,21 @@ func levels() map[string]int {
 		"api/parley":       0, // the core types
 		"cmd/parley/local": 0, // starts and stops node processes
 
-		"wire":            1, // encoding of the classic and the framed protocol
-		"fsm":             1, // deterministic state
-		"internal/markup": 1, // markup in messages
-		"internal/certs":  1, // the certificate that clients get
-		"internal/openid": 1, // the client of the company's OpenID Connect provider
-		"api/helloworld":  1, // the exercise's gRPC service, generated
-		"api/parley/v1":   1, // the typed gRPC service, generated
+		"wire":                  1, // encoding of the classic and the framed protocol
+		"fsm":                   1, // deterministic state
+		"internal/markup":       1, // markup in messages
+		"internal/certs":        1, // the certificate that clients get
+		"transport/auth/openid": 1, // the client of the company's OpenID Connect provider
+		"api/helloworld":        1, // the exercise's gRPC service, generated
+		"api/parley/v1":         1, // the typed gRPC service, generated
 
 		"internal/transcript": 1, // a conversation as a document
 
 		"cmd/parley/server/acme": 2, // orders the certificate for clients
-		"internal/auth":          2, // who may do what
-		"internal/push":          2, // notifications to the devices of users
-		"internal/files":         2, // the bytes of files, on all nodes
-		"internal/watch":         2, // delivers new messages to their readers
+		"transport/auth":         2, // who may do what
+		"node/push":              2, // notifications to the devices of users
+		"node/files":             2, // the bytes of files, on all nodes
+		"fsm/watch":              2, // delivers new messages to their readers
 		"wire/mux":               2, // both ends of a framed connection
 
 		"node":              3, // one node of the cluster
@@ -296,7 +296,7 @@ func foldsText() map[string]string {
 		"transport/web/internal/post/paging.go": "priorities and severities",
 		"transport/web/guard.go":                "domain names",
 		"cmd/parley/server/admincompany.go":     "domain names",
-		"internal/auth/password.go":             "passwords",
+		"transport/auth/password.go":            "passwords",
 		"examples/bot/main.go":                  "its own name, because a copy of it cannot import package name",
 
 		"internal/transcript/time.go": "weekdays",

@@ -5,7 +5,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
-	"github.com/parley-chat/parley/internal/auth"
+	"github.com/parley-chat/parley/transport/auth"
 	"github.com/parley-chat/parley/transport/classic"
 )
 

@@ -17,9 +17,9 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
-	"github.com/parley-chat/parley/internal/auth"
 	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/transport"
+	"github.com/parley-chat/parley/transport/auth"
 	"github.com/parley-chat/parley/transport/framed"
 	"github.com/parley-chat/parley/wire"
 	"github.com/parley-chat/parley/wire/mux"

@@ -18,9 +18,9 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 	"github.com/parley-chat/parley/client/parleytest"
-	"github.com/parley-chat/parley/internal/auth"
 	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/transport"
+	"github.com/parley-chat/parley/transport/auth"
 )
 
 // guarded is a world whose gateway checks logins and rights, as in a real node.

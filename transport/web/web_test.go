@@ -26,11 +26,11 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
-	"github.com/parley-chat/parley/internal/auth"
 	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/test/lab/testtls"
 	"github.com/parley-chat/parley/transport"
+	"github.com/parley-chat/parley/transport/auth"
 	"github.com/parley-chat/parley/transport/rpc"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/openid"
+	"github.com/parley-chat/parley/transport/auth/openid"
 )
 
 // companyActions returns the actions for company login.

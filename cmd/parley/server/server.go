@@ -20,10 +20,10 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/cmd/parley/server/acme"
-	"github.com/parley-chat/parley/internal/auth"
 	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/node"
 	"github.com/parley-chat/parley/transport"
+	"github.com/parley-chat/parley/transport/auth"
 	"github.com/parley-chat/parley/transport/irc"
 	"github.com/parley-chat/parley/transport/peer"
 )

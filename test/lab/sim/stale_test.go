@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/auth"
 	"github.com/parley-chat/parley/node"
+	"github.com/parley-chat/parley/transport/auth"
 )
 
 // lastNode is a cluster of three nodes in virtual time, of which the follower last will be left alone. The

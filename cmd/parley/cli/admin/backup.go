@@ -16,7 +16,7 @@ import (
 	"github.com/parley-chat/parley/cmd/parley/cli/backupdir"
 	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/files"
+	"github.com/parley-chat/parley/node/files"
 )
 
 const backupHelp = `Backup copies all users, messages and settings. The node continues to serve clients. The

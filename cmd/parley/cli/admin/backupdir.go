@@ -11,7 +11,7 @@ import (
 	"github.com/parley-chat/parley/cmd/parley/cli/backupdir"
 	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/files"
+	"github.com/parley-chat/parley/node/files"
 )
 
 // toDirectory implements 'parley admin backup --dir'.

@@ -12,7 +12,7 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/cmd/parley/cli"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/files"
+	"github.com/parley-chat/parley/node/files"
 )
 
 // receiveWithFiles reads a multipart backup response. It passes the first part, the state, to

@@ -10,7 +10,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/internal/files"
+	"github.com/parley-chat/parley/node/files"
 )
 
 // checkEmpty refuses a directory for exported files that has anything in it. Other commands read from

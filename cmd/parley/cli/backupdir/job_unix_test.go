@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/files"
+	"github.com/parley-chat/parley/node/files"
 )
 
 func TestSecondRunAtOnceIsRefused(t *testing.T) {

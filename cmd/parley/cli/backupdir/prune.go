@@ -14,7 +14,7 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/disk"
-	"github.com/parley-chat/parley/internal/files"
+	"github.com/parley-chat/parley/node/files"
 )
 
 // prune deletes the cluster's expired backups, and then the files of messages that no remaining backup

@@ -14,7 +14,7 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/internal/name"
-	"github.com/parley-chat/parley/internal/openid"
+	"github.com/parley-chat/parley/transport/auth/openid"
 )
 
 const (
