@@ -39,9 +39,9 @@ lint: lint-web ## gofmt, vet, iflint, staticcheck, licences, known vulnerabiliti
 .PHONY: lint-web
 lint-web: ## the web client: types (tsc, Debian's package node-typescript), and lines of at most 120 columns
 	@command -v tsc >/dev/null || { echo 'tsc is missing: apt-get install node-typescript'; exit 1; }
-	tsc -p transport/web/page
-	tsc -p transport/web/page/tsconfig.worker.json
-	@! LC_ALL=C.UTF-8 grep -rnE '^.{121}' transport/web/page --include='*.js' --include='*.ts' --include='*.css' --include='*.html'
+	tsc -p web
+	tsc -p web/tsconfig.worker.json
+	@! LC_ALL=C.UTF-8 grep -rnE '^.{121}' web --include='*.js' --include='*.ts' --include='*.css' --include='*.html'
 
 .PHONY: lint-proto
 lint-proto: ## the .proto files (buf lint); 'generate' does it too

@@ -8,7 +8,7 @@ import (
 
 // This file finds the parts of a text that can have mentions: those that the web client shows neither
 // as code, nor as a quote, nor as a link. Its rules are those of parse and isLog in
-// transport/web/page/lib/markup.js. The leader scans texts of up to 1 MiB with them, for which package
+// web/lib/markup.js. The leader scans texts of up to 1 MiB with them, for which package
 // regexp is too slow.
 
 const (

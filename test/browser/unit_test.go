@@ -36,14 +36,14 @@ func TestUnit(t *testing.T) {
 	}
 }
 
-// serveUnitTests serves an empty page, the web client under /page/, the tests under /unit/, and the
+// serveUnitTests serves an empty page, the web client under /web/, the tests under /unit/, and the
 // repository under /repository/, for the files that Go's tests read, too. It returns the address.
 func serveUnitTests(t *testing.T) string {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/{$}", func(w http.ResponseWriter, _ *http.Request) {
 		io.WriteString(w, "<!DOCTYPE html><title>Unit tests</title>")
 	})
-	for prefix, dir := range map[string]string{"/page/": "../../transport/web/page", "/unit/": "unit", "/repository/": "../.."} {
+	for prefix, dir := range map[string]string{"/web/": "../../web", "/unit/": "unit", "/repository/": "../.."} {
 		mux.Handle(prefix, http.StripPrefix(prefix, http.FileServer(http.Dir(dir))))
 	}
 	server := httptest.NewServer(mux)

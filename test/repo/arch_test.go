@@ -30,6 +30,7 @@ func levels() map[string]int {
 		"cmd/parley/cli/photo": -1, // strips the location from photographs
 		"internal/trust":       -1, // the keys of nodes, and join tokens
 
+		"web":               -1, // the web client
 		"internal/progress": -1, // timeouts that measure the progress of a transfer
 
 		"api/parley":       0, // the core types
@@ -130,7 +131,7 @@ func gateways() map[string][]string {
 		"transport/framed":  {"api/parley", "transport", "wire", "wire/mux"},
 		"transport/rpc":     {"api/parley", "transport", "api/helloworld", "api/parley/v1", "internal/fair", "internal/pause", "internal/transcript"},
 		"transport/irc":     {"api/parley", "internal/name", "transport", "wire", "internal/fair", "internal/markup", "internal/pause"},
-		"transport/web":     {"api/parley", "internal/name", "transport", "transport/rpc", "api/parley/v1", "internal/fair", "internal/markup", "internal/progress"},
+		"transport/web":     {"api/parley", "internal/name", "transport", "transport/rpc", "api/parley/v1", "internal/fair", "internal/markup", "internal/progress", "web"},
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"compress/gzip"
 	"crypto/sha256"
-	"embed"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -15,12 +14,9 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-)
 
-// The type declarations and the settings of tsc are not part of the binary.
-//
-//go:embed page/index.html page/style.css page/manifest.json page/mark.* page/*.js page/*/*.js
-var embedded embed.FS
+	"github.com/parley-chat/parley/web"
+)
 
 // assetsPrefix begins the URL of each script and style sheet. A version follows it, so browsers can cache these files
 // for ever: a returning user's browser asks only for index.html.
@@ -63,14 +59,14 @@ var loadWebClient = sync.OnceValue(func() webClient {
 	return c
 })
 
-// embeddedSources returns the embedded files by their path below the directory page, such as "ui/log.js".
+// embeddedSources returns the embedded files by their path below the directory web, such as "ui/log.js".
 func embeddedSources() map[string][]byte {
 	sources := make(map[string][]byte)
-	err := fs.WalkDir(embedded, "page", func(name string, d fs.DirEntry, err error) error {
+	err := fs.WalkDir(web.Sources, ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
-		sources[strings.TrimPrefix(name, "page/")], err = embedded.ReadFile(name)
+		sources[name], err = web.Sources.ReadFile(name)
 		return err
 	})
 	if err != nil { // impossible, because the files are in memory

@@ -1,9 +1,9 @@
-import { sleep } from '../page/lib/async.js';
+import { sleep } from '../web/lib/async.js';
 import {
   conversationNamed, isForMe, loadConversations, loadUnlistedMail, markRead, membershipChanged, needsAttention,
   nextUnread, noteMessage, refreshConversations, reloadConversations, setMembership, setReady, setVisible, shownUnread,
-} from '../page/model/conversations.js';
-import { setPreference } from '../page/model/profile.js';
+} from '../web/model/conversations.js';
+import { setPreference } from '../web/model/profile.js';
 import { annotation, answerWith, id, message, messages, requestsOf, until } from './node.js';
 import { equal, ok, test } from './testing.js';
 

@@ -1,4 +1,4 @@
-import { toMarkdown } from '../page/lib/export.js';
+import { toMarkdown } from '../web/lib/export.js';
 import { equal, listFiles, readJSON, readText, test } from './testing.js';
 
 for (const file of await listFiles('internal/transcript/testdata', /\.json$/)) {

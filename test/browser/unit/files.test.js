@@ -1,4 +1,4 @@
-import { upload } from '../page/api/files.js';
+import { upload } from '../web/api/files.js';
 import { answerWith } from './node.js';
 import { equal, test } from './testing.js';
 

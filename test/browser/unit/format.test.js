@@ -1,7 +1,7 @@
 import {
   capitalize, formatClock, formatDate, formatDay, formatDuration, formatMoment, formatSize, listOf, numberWord,
   sanitize, sentence, trimEnd, withFile,
-} from '../page/lib/format.js';
+} from '../web/lib/format.js';
 import { equal, readJSON, test } from './testing.js';
 
 test('formatSize agrees with Go', async () => {

@@ -1,10 +1,10 @@
 import {
   fence, isEmoji, isLog, looksLikeCode, mentionsIn, parse, plainText, withMentions,
-} from '../page/lib/markup.js';
+} from '../web/lib/markup.js';
 import { equal, ok, readJSON, readText, test } from './testing.js';
 
-/** @typedef {import('../page/lib/markup.js').Block} Block */
-/** @typedef {import('../page/lib/markup.js').Inline} Inline */
+/** @typedef {import('../web/lib/markup.js').Block} Block */
+/** @typedef {import('../web/lib/markup.js').Inline} Inline */
 
 /** @param {string} text */
 const plain = text => ({ type: 'text', text });

@@ -1,7 +1,7 @@
-import { coalesce, Signal, throttle } from '../page/lib/async.js';
-import { deepEqual } from '../page/lib/equal.js';
-import { escapeRegExp, fromHash, toHash, toName } from '../page/lib/names.js';
-import { clearStorage, keysWith, load, save, withFiles } from '../page/lib/storage.js';
+import { coalesce, Signal, throttle } from '../web/lib/async.js';
+import { deepEqual } from '../web/lib/equal.js';
+import { escapeRegExp, fromHash, toHash, toName } from '../web/lib/names.js';
+import { clearStorage, keysWith, load, save, withFiles } from '../web/lib/storage.js';
 import { equal, ok, test } from './testing.js';
 
 test('a conversation survives its URL', () => {

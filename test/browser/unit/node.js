@@ -1,6 +1,6 @@
 // A stand-in for the cluster, for the tests of api/ and model/.
 
-import { login } from '../page/api/cluster.js';
+import { login } from '../web/api/cluster.js';
 
 login.user = 'Mara';
 

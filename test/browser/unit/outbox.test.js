@@ -1,5 +1,5 @@
-import { noteDelivered, openOutbox, outboxOf, resend, send, startOutbox } from '../page/api/outbox.js';
-import { keysWith, load, save } from '../page/lib/storage.js';
+import { noteDelivered, openOutbox, outboxOf, resend, send, startOutbox } from '../web/api/outbox.js';
+import { keysWith, load, save } from '../web/lib/storage.js';
 import { answerWith, id, requestsOf, until } from './node.js';
 import { equal, ok, test } from './testing.js';
 

@@ -1,4 +1,4 @@
-import { stripLocation } from '../page/lib/photo.js';
+import { stripLocation } from '../web/lib/photo.js';
 import { equal, listFiles, ok, readBytes, test } from './testing.js';
 
 /** @param {Uint8Array} bytes */

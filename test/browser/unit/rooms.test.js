@@ -1,6 +1,6 @@
-import { conversationNamed } from '../page/model/conversations.js';
-import { isOnline, noteTyping, refreshPresence, stopTyping, typistsIn } from '../page/model/presence.js';
-import { invite, loadRoom, mentionedOutsiders, noteRoomEvent, rightsIn, Role, roomNamed } from '../page/model/rooms.js';
+import { conversationNamed } from '../web/model/conversations.js';
+import { isOnline, noteTyping, refreshPresence, stopTyping, typistsIn } from '../web/model/presence.js';
+import { invite, loadRoom, mentionedOutsiders, noteRoomEvent, rightsIn, Role, roomNamed } from '../web/model/rooms.js';
 import { answerWith, requestsOf } from './node.js';
 import { equal, ok, test } from './testing.js';
 

@@ -1,6 +1,6 @@
-import { deepEqual } from '../page/lib/equal.js';
-import { amended, authorText, mentionsMe, summaryOf } from '../page/model/message.js';
-import { buildRows } from '../page/model/rows.js';
+import { deepEqual } from '../web/lib/equal.js';
+import { amended, authorText, mentionsMe, summaryOf } from '../web/model/message.js';
+import { buildRows } from '../web/model/rows.js';
 import { annotation, id, message, messages } from './node.js';
 import { equal, ok, test } from './testing.js';
 

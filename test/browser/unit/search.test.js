@@ -1,4 +1,4 @@
-import { foldText, ignoringAccents, searchWords, splitAtWords } from '../page/lib/search.js';
+import { foldText, ignoringAccents, searchWords, splitAtWords } from '../web/lib/search.js';
 import { equal, ok, readJSON, test } from './testing.js';
 
 test('texts fold as they do in the cluster', async () => {

@@ -1,12 +1,12 @@
 import {
   isLoginProvisional, logInProvisionally, renewLogin, wasLoginProvisional, whenLoginSettled,
-} from '../page/api/account.js';
-import { call, checkCluster, cluster, login, majorityRegained } from '../page/api/cluster.js';
-import { watch } from '../page/api/watch.js';
-import { load } from '../page/lib/storage.js';
+} from '../web/api/account.js';
+import { call, checkCluster, cluster, login, majorityRegained } from '../web/api/cluster.js';
+import { watch } from '../web/api/watch.js';
+import { load } from '../web/lib/storage.js';
 import {
   conversationNamed, loadConversations, loadUnlistedMail, markRead, noteMessage, setReady, setVisible,
-} from '../page/model/conversations.js';
+} from '../web/model/conversations.js';
 import { id, until } from './node.js';
 import { equal, ok, test } from './testing.js';
 

@@ -1,4 +1,4 @@
-// The harness of the web client's unit tests. A file *.test.js imports what it tests from ../page/, and calls test
+// The harness of the web client's unit tests. A file *.test.js imports what it tests from ../web/, and calls test
 // for each case. TestUnit in unit_test.go runs them one after another, in the time zone Europe/Berlin.
 
 /** @typedef {{message: string, got?: string, want?: string}} Failure */

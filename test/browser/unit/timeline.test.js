@@ -1,4 +1,4 @@
-import { fetchTranscript, Timeline } from '../page/model/timeline.js';
+import { fetchTranscript, Timeline } from '../web/model/timeline.js';
 import { annotation, answerWith, id, message, messages } from './node.js';
 import { equal, ok, test } from './testing.js';
 

@@ -1,4 +1,4 @@
-import { watch } from '../page/api/watch.js';
+import { watch } from '../web/api/watch.js';
 import { answerWith, id, message, until } from './node.js';
 import { equal, test } from './testing.js';
 

@@ -1,4 +1,4 @@
-import '../page/worker.js';
+import '../web/worker.js';
 import { equal, test } from './testing.js';
 
 globalThis.skipWaiting = () => {};
