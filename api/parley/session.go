@@ -8,11 +8,10 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	mathrand "math/rand/v2"
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/parley-chat/parley/internal/pause"
 )
 
 // SessionID identifies a session. The client chooses it: 48 bits with the highest log index
@@ -317,8 +316,15 @@ func (s *Session) scheduleRetry(q *series) {
 		go s.retry(q)
 		return
 	}
-	delay := pause.Backoff(q.retries, minRetryDelay, maxRetryDelay)
-	time.AfterFunc(delay, func() { s.retry(q) })
+	time.AfterFunc(retryDelay(q.retries), func() { s.retry(q) })
+}
+
+// retryDelay returns the exponential backoff after a number of retries. Up to half of it is left out at
+// random, so that many clients do not retry at the same moment.
+func retryDelay(retries int) time.Duration {
+	const maxDoublings = 16 // far beyond maxRetryDelay, and far from an overflow
+	delay := min(minRetryDelay<<min(retries, maxDoublings), maxRetryDelay)
+	return delay/2 + mathrand.N(delay/2)
 }
 
 // retry sends the waiting commands again, lowest number first. They keep their numbers,
