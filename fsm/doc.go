@@ -32,7 +32,7 @@
 //
 //   - log_: the encoding of commands as log entries, and the interface through which Raft
 //     applies them.
-//   - cmd_: what each command does to the state, and who may run it. cmd_table.go lists them all.
+//   - cmd_: what each command does to the state, and who may run it. commands.go lists them all.
 //   - query_: read-only requests, such as history, search and lists of users.
 //   - state_: the data structures in memory, with their limits, quotas and retention.
 //   - store_: the checkpoint file: its records, how it is written, verified and compacted, and

@@ -6,11 +6,8 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"maps"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -246,16 +243,6 @@ func (f *FSM) Applied() uint64 { return f.applied.get() }
 // WaitApplied waits until Applied is at least index.
 func (f *FSM) WaitApplied(ctx context.Context, index uint64) error { return f.applied.wait(ctx, index) }
 
-// Nodes returns the nodes of the cluster, sorted by ID. Only ID, Server, Client, Peer,
-// BinaryVersion and MaxVersion are set.
-func (f *FSM) Nodes() []parley.Node {
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	nodes := slices.AppendSeq(make([]parley.Node, 0, len(f.st.nodes)), maps.Values(f.st.nodes))
-	slices.SortFunc(nodes, func(a, b parley.Node) int { return strings.Compare(a.ID, b.ID) })
-	return nodes
-}
-
 // Now returns the state's clock: the latest timestamp of any applied entry. Unlike the wall clock,
 // it is the same on all nodes at the same log index.
 func (f *FSM) Now() time.Time {
@@ -284,13 +271,6 @@ func (f *FSM) Size() Size {
 		Messages: f.st.messages,
 		Bytes:    f.st.textBytes,
 	}
-}
-
-// Limits returns the limits that are in force.
-func (f *FSM) Limits() Limits {
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	return f.st.limits
 }
 
 // EventKind is the kind of an [Event].

@@ -1,12 +1,13 @@
 package fsm
 
 import (
-	"maps"
 	"sync/atomic"
+	"time"
 
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/codec"
 	"github.com/parley-chat/parley/internal/disk"
 )
 
@@ -184,192 +185,21 @@ func (st *state) endReadTx() {
 	}
 }
 
-// addMailbox creates the mailbox of a user, a room or a DM history. The strings are copied.
-func (st *state) addMailbox(name, displayName string, inc parley.Incarnation) *mailbox {
-	box := st.directory.add(name, displayName, mailboxMeta{incarnation: inc})
-	c := st.active.change(st.directory, box)
-	st.recordNameChange(c)
-	st.mailboxes++
-	return box
-}
+// expired reports whether an expiry time has passed. An expiry time of 0 never does.
+func expired(expires, now int64) bool { return expires != 0 && expires <= now }
 
-// removeMailbox deletes a mailbox and its messages.
-func (st *state) removeMailbox(box *mailbox) {
-	st.removeMessages(box, int(box.count()), box.addedBytes)
-	c := st.active.change(st.directory, box)
-	c.deleted = true
-	st.recordNameChange(c)
-	st.dropLogin(c.name)
-	st.forgetRemovedWebhooks(c.name)
-	st.recent.forget(c.name)
-	st.recentUrgent.forget(c.name)
-	st.directory.remove(box)
-	st.mailboxes--
-}
-
-// recordNameChange records that a user or a room was created or deleted, so that listings reflect
-// it before the next checkpoint. DM histories are never listed.
-func (st *state) recordNameChange(c *change) {
-	if c.name < afterDMNames {
-		return
+// timeOf converts Unix nanoseconds to a time in UTC, and 0 to the zero time.
+func timeOf(ns int64) time.Time {
+	if ns == 0 {
+		return time.Time{}
 	}
-	st.active.names = append(st.active.names, nameChange{name: c.name, displayName: c.displayName, deleted: c.deleted})
-	st.active.bytes += costName
+	return time.Unix(0, ns).UTC()
 }
 
-// appendMessage appends the message of a send command to a mailbox, and returns it. pos is the
-// position under which it is stored. The text is copied. The mailbox's own record need not be
-// rewritten, because verify recomputes its totals from the messages.
-func (st *state) appendMessage(box *mailbox, pos uint64, send *sendCmd) message {
-	size, attrs := send.size(), send.attributes()
-	box.added++
-	box.addedBytes += size
-	m := message{text: send.text, messageHeader: messageHeader{
-		box:       box.incarnation,
-		number:    box.added,
-		time:      st.now,
-		end:       box.addedBytes,
-		senderLen: uint8(send.senderLen),
-		attrLen:   uint16(send.attrLen),
-		editOf:    send.editOf,
-		keyHash:   send.keyHash,
-		notText:   send.editOf == 0 && !attrs.IsText(),
-		mentions:  uint16(len(send.mentioned)),
-	}}
-	st.active.mail.add(pos, m.messageHeader, m.text)
-	st.directory.push(box, pos)
-	if send.file != nil {
-		st.attachFile(pos, send.file.File)
-	}
-	st.messages++
-	st.textBytes += size
-	if st.directory.isHistory(box) {
-		st.historySpace += space(1, size)
-		st.histories().addUnread(box, &m.messageHeader, attrs, send.participants)
-		st.editCount += st.editIndexes.add(pos, &m.messageHeader, size)
-	}
-	return m
-}
-
-// removeOldest removes the n oldest messages of a mailbox, and updates its metadata. n must not
-// be 0.
-func (st *state) removeOldest(box *mailbox, n int) {
-	end := st.endOffset(box, n-1)
-	st.removeMessages(box, n, end)
-	box.removedBytes = end
-	box.removed += uint64(n)
-	st.active.change(st.directory, box)
-}
-
-// removeMessages deletes the n oldest messages of a mailbox, with their files and index entries.
-// end is the end offset of the last of them. The caller updates the mailbox's metadata.
-func (st *state) removeMessages(box *mailbox, n int, end uint64) {
-	st.redactOrphanedEdits(box, n)
-	hasReports := len(st.endedUrgent) > 0 && st.directory.isRoom(box)
-	for i := range n {
-		pos := st.directory.position(box, i)
-		delete(st.redacted, pos)
-		st.detachFile(pos)
-		if hasReports {
-			st.redactReport(parley.MessageID(pos))
-		}
-		if pos >= st.active.from {
-			st.active.mail.remove(pos)
-		} else {
-			st.active.removed = append(st.active.removed, pos)
-			st.active.bytes += costRemoval
-		}
-	}
-	st.histories().trimUnread(box, n)
-	st.trimEditIndex(box, n)
-	st.directory.drop(box, n)
-	st.messages -= uint64(n)
-	st.textBytes -= end - box.removedBytes
-	if st.directory.isHistory(box) {
-		st.historySpace -= space(uint64(n), end-box.removedBytes)
-	}
-}
-
-// space returns what a number of messages counts against Limits.MailBytes: the bytes of their
-// texts, and a fixed overhead for each.
-func space(messages, bytes uint64) uint64 { return bytes + costMessage*messages }
-
-// spaceToFree returns how much space a mailbox must free before a message of the given size fits
-// the cluster-wide quota, and that quota. isHistory is true for a room or a DM history. The excess
-// is at most what the new message needs, so nobody loses more history than they add just because
-// others have filled the cluster.
-func (st *state) spaceToFree(send *sendCmd, isHistory bool, box mailboxMeta, size uint64) (excess, limit uint64) {
-	size = space(1, size)
-	used := st.historySpace + costEdit*st.editCount
-	if !isHistory {
-		used = space(st.messages, st.textBytes) - st.historySpace
-	}
-	limit = st.mailboxQuota(send, isHistory, box.space()+size)
-	return min(size, max(used+size, limit)-limit), limit
-}
-
-// countToFree returns how many of its oldest messages a mailbox must drop to free the needed
-// space. It returns 0 if even dropping all of them is not enough.
-func (st *state) countToFree(box *mailbox, needed uint64) int {
-	if box.space() < needed {
+// stampOf converts a time to the state's form: nanoseconds since 1970, or 0 for the zero time.
+func stampOf(t time.Time) int64 {
+	if t.IsZero() {
 		return 0
 	}
-	n := 1
-	for space(uint64(n), st.endOffset(box, n-1)-box.removedBytes) < needed {
-		n++
-	}
-	return n
-}
-
-// endOffset returns the total text bytes ever added to a mailbox, up to and including the message
-// that is now at index i.
-func (st *state) endOffset(box *mailbox, i int) (end uint64) {
-	if i+1 == int(box.count()) {
-		return box.addedBytes
-	}
-	return st.loadMessage(st.directory.position(box, i), nil).end
-}
-
-// loadMessage returns the header of the message at pos, which must exist. If text is not nil, it
-// also copies the message's text to *text. A storage error sets st.err.
-func (st *state) loadMessage(pos uint64, text *string) (h messageHeader) {
-	found := func(header messageHeader, storedText []byte, err error) error {
-		h = header
-		if err == nil && text != nil {
-			*text = string(storedText)
-		}
-		return err
-	}
-	var err error
-	switch {
-	case pos >= st.active.from:
-		err = found(openRecent(st.active.mail.find(pos)))
-	case pos >= st.older.from:
-		err = found(openRecent(st.older.mail.find(pos)))
-	default:
-		err = st.readCheckpoint(func(tx *bbolt.Tx) error {
-			return found(txMessage(tx.Bucket(bucketMail.name).Cursor(), pos))
-		})
-	}
-	if err != nil {
-		st.err = err
-	}
-	return h
-}
-
-// publicMessage returns the message at pos as clients see it. The message must exist.
-func (st *state) publicMessage(pos uint64) parley.Message {
-	var m message
-	m.messageHeader = st.loadMessage(pos, &m.text)
-	m.applyRedaction(st.redacted[pos])
-	return m.public(pos)
-}
-
-// mutableNodes returns the table of nodes for modification. The table is copy-on-write.
-func (st *state) mutableNodes() map[string]parley.Node {
-	if st.active.nodes == nil {
-		st.nodes = maps.Clone(st.nodes) // a checkpoint may still be writing the older delta's map
-		st.active.nodes = st.nodes
-	}
-	return st.nodes
+	return codec.ClampTime(t).UnixNano()
 }

@@ -1,12 +1,8 @@
 package fsm
 
 import (
-	"cmp"
 	"encoding/binary"
 	"hash/crc32"
-	"strings"
-
-	"github.com/parley-chat/parley/api/parley"
 )
 
 // bucket describes a bbolt bucket of the checkpoint file. Each value begins with a CRC32C over the
@@ -97,88 +93,9 @@ func (b bucket) malformed(key []byte) error {
 	return damaged("bucket %s, key %x: the value is malformed", b.name, key)
 }
 
-// mailboxMeta is the metadata of a mailbox. A mailbox is a FIFO queue, so running totals of what
-// was added and removed describe its contents.
-//
-// added and addedBytes are not stored, because verify recomputes them from the messages. A new
-// message therefore does not rewrite the record of its mailbox.
-type mailboxMeta struct {
-	incarnation  parley.Incarnation // position of the command that created the mailbox; its unique ID
-	added        uint64             // messages ever added, which is also the number of the newest one
-	removed      uint64             // messages ever removed: acknowledged, or dropped from a history
-	addedBytes   uint64             // text bytes of all messages ever added
-	removedBytes uint64             // text bytes of all messages ever removed
-
-	// Each kind of mailbox uses one of these log positions, and leaves the others 0. They share
-	// one slot in the checkpoint record.
-	roomsAckedUpTo uint64 // user's mailbox: the user has acknowledged room messages up to here
-	readMarker     uint64 // DM history: its owner has read it up to here
-	lastDropped    uint64 // room: the newest message that was dropped from the history
-}
-
-// count returns the number of messages in the mailbox.
-func (m *mailboxMeta) count() uint64 { return m.added - m.removed }
-
-// space returns how many bytes the messages in the mailbox count against Limits.MailBytes.
-func (m *mailboxMeta) space() uint64 { return space(m.count(), m.addedBytes-m.removedBytes) }
-
-// append appends the checkpoint record of a mailbox: four varints and the display name.
-func (m *mailboxMeta) append(dst []byte, displayName string) []byte {
-	slot := cmp.Or(m.roomsAckedUpTo, m.readMarker, m.lastDropped)
-	for _, v := range [...]uint64{uint64(m.incarnation), m.removed, m.removedBytes, slot} {
-		dst = binary.AppendUvarint(dst, v)
-	}
-	return append(dst, displayName...)
-}
-
-// readMailbox decodes the checkpoint record of the mailbox with the given folded name. The
-// metadata describes an empty mailbox, until the caller adds the messages.
-func readMailbox(name string, payload []byte) (m mailboxMeta, displayName []byte, ok bool) {
-	var numbers [4]uint64
-	for i := range numbers {
-		v, size := uvarint(payload)
-		if size == 0 {
-			return mailboxMeta{}, nil, false
-		}
-		numbers[i], payload = v, payload[size:]
-	}
-	m.incarnation = parley.Incarnation(numbers[0])
-	m.removed, m.removedBytes = numbers[1], numbers[2]
-	m.added, m.addedBytes = m.removed, m.removedBytes
-	slot := numbers[3]
-	switch {
-	case isRoom(name):
-		m.lastDropped = slot
-	case strings.HasPrefix(name, dmPrefix):
-		m.readMarker = slot
-	default:
-		m.roomsAckedUpTo = slot
-	}
-	return m, payload, m.incarnation > 0
-}
-
 // mailKey appends the key of a message in bucketMail, which is its big-endian position. New
 // messages therefore go to the end of the bucket, whichever mailbox they are for.
 func mailKey(dst []byte, pos uint64) []byte { return binary.BigEndian.AppendUint64(dst, pos) }
-
-// appendNode appends the encoding of a node, without the ID, which is the record's key.
-func appendNode(dst []byte, n parley.Node) []byte {
-	for _, text := range [...]string{n.Server, n.Client, n.Peer, n.BinaryVersion} {
-		dst = appendString(dst, text)
-	}
-	return binary.AppendUvarint(dst, n.MaxVersion)
-}
-
-func readNode(id string, r *reader) parley.Node {
-	return parley.Node{
-		ID:            id,
-		Server:        r.string(maxNodeText),
-		Client:        r.string(maxNodeText),
-		Peer:          r.string(maxNodeText),
-		BinaryVersion: r.string(maxNodeText),
-		MaxVersion:    r.uvarint(),
-	}
-}
 
 func appendLimits(dst []byte, l Limits) []byte {
 	numbers := [...]uint64{

@@ -22,8 +22,8 @@ import (
 //  1. A node stores the list when it applies a committed configuration (storeNodes).
 //  2. A learner gets its vote when all nodes have stored its key (storedKeys.lacking).
 //  3. The answer to a join is the current list (listFor in admit.go).
-//  4. A token is spent when its entry is applied (fsm/cmd_join.go).
-//  5. A removal deletes all tokens but those that remaining nodes have used (fsm/state_join.go).
+//  4. A token is spent when its entry is applied (fsm/cluster_join.go).
+//  5. A removal deletes all tokens but those that remaining nodes have used (fsm/cluster_join.go).
 //  6. A voter also votes for a candidate that is no voter in its own log (internal/link/vote.go).
 
 // trustedNodes is this node's copy of the file "nodes".

@@ -1,0 +1,221 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/parley-chat/parley/api/parley"
+)
+
+// maxLinksOfAdministrator is the quota of one administrator for invitations, and again for reset links.
+const maxLinksOfAdministrator = 100
+
+// maxInviteUses is how many users an administrator's invitation can create.
+const maxInviteUses = 1000
+
+// links holds the invitations and the reset links. Each is also a record in bucketRecords. A link's
+// creator is root or an enabled administrator, because dropLinksOf runs when that ends.
+type links struct {
+	invitations map[parley.TokenID]invite
+	resets      map[string]reset // by the folded name of the user whose password they set
+}
+
+func newLinks() links {
+	return links{invitations: make(map[parley.TokenID]invite), resets: make(map[string]reset)}
+}
+
+// link is what invitations and reset links have in common.
+type link struct {
+	hash    parley.Hash
+	expires int64  // Unix nanoseconds, compared with state.now; 0 means never
+	creator string // the folded name of an administrator; "" for root
+}
+
+// invite is a stored invitation to register a user.
+type invite struct {
+	link
+	uses          uint32 // how many more users can register with it
+	administrator bool   // its user becomes an administrator
+}
+
+// inviteKey returns the key in bucketRecords of an invitation.
+func inviteKey(id parley.TokenID) string {
+	return string(binary.BigEndian.AppendUint64([]byte(prefixInvite), uint64(id)))
+}
+
+func (l link) append(dst []byte) []byte {
+	dst = append(dst, l.hash[:]...)
+	dst = binary.BigEndian.AppendUint64(dst, uint64(l.expires))
+	return appendString(dst, l.creator)
+}
+
+func readLink(r *reader) (l link) {
+	copy(l.hash[:], r.bytes(uint64(len(l.hash))))
+	l.expires = r.int64()
+	l.creator = r.string(maxName)
+	if l.expires < 0 {
+		r.fail()
+	}
+	return l
+}
+
+// inviteRecord loads an invitation from a checkpoint, and reports whether it is well-formed.
+func (c *contents) inviteRecord(key, payload string) bool {
+	r := reader{s: payload}
+	v := invite{link: readLink(&r), uses: uint32(r.uvarintAtMost(math.MaxUint32)), administrator: r.bool()}
+	c.invitations[v.hash.ID()] = v
+	return r.done() && v.uses > 0 && key == inviteKey(v.hash.ID())
+}
+
+// newLink returns a link that expires after lifetime nanoseconds, or never if that is 0.
+func (st *state) newLink(hash parley.Hash, lifetime int64, creator actor) link {
+	l := link{hash: hash, creator: strings.Clone(creator.name)}
+	if lifetime > 0 {
+		l.expires = st.now + min(lifetime, math.MaxInt64-st.now)
+	}
+	return l
+}
+
+// opensWith reports whether a code with this hash can use the link now. The zero hash stands for no code.
+func (l link) opensWith(hash parley.Hash, now int64) bool {
+	return hash != parley.Hash{} && l.hash == hash && !expired(l.expires, now)
+}
+
+// putInvite stores an invitation, or deletes it if it has no uses left.
+func (st *state) putInvite(v invite) {
+	id, payload := v.hash.ID(), ""
+	delete(st.invitations, id)
+	if v.uses > 0 {
+		st.invitations[id] = v
+		payload = string(appendBool(binary.AppendUvarint(v.append(nil), uint64(v.uses)), v.administrator))
+	}
+	st.invites = uint64(len(st.invitations))
+	st.setRecord(inviteKey(id), payload)
+}
+
+// dropInvites deletes the invitations that match. Map order is safe here: the outcome is the same.
+func (st *state) dropInvites(match func(invite) bool) {
+	for _, v := range st.invitations {
+		if match(v) {
+			v.uses = 0
+			st.putInvite(v)
+		}
+	}
+}
+
+// dropLinksOf deletes the invitations and reset links that a user has made. Call it before the user
+// loses the role.
+func (st *state) dropLinksOf(user string) {
+	if st.administrators[user] {
+		st.dropInvites(func(v invite) bool { return v.creator == user })
+		st.dropResets(func(r reset) bool { return r.creator == user })
+	}
+}
+
+// dropTakeoverLinks deletes all links that give an existing account or the role to their holder. After
+// a restore, those that were used since the backup would work a second time.
+func (st *state) dropTakeoverLinks() {
+	st.dropInvites(func(v invite) bool { return v.administrator })
+	st.dropResets(func(reset) bool { return true })
+}
+
+// addInviteCmd stores the hash of an invitation code, with its number of uses and its expiry.
+type addInviteCmd struct{ parley.AddInvite }
+
+func (c *addInviteCmd) check(actor) reply {
+	c.Uses = max(c.Uses, 1)
+	if c.Lifetime < 0 || c.Administrator && c.Uses > 1 {
+		return reply{code: parley.CodeBadRequest, reason: reasonInviteLimits}
+	}
+	return reply{}
+}
+
+func (c *addInviteCmd) apply(st *state, from origin) reply {
+	st.dropInvites(func(v invite) bool { return expired(v.expires, st.now) })
+	if from.as.kind != asRoot {
+		if rep := c.admitFromAdministrator(st, from.as.name); rep.refused() {
+			return rep
+		}
+	}
+	if c.Administrator { // there is only one, so it needs no quota
+		st.dropInvites(func(v invite) bool { return v.administrator })
+	} else if limit := uint64(st.policy.WithDefaults().Invites); st.invites >= limit {
+		return reply{code: parley.CodeTooManyInvites, reason: reasonInvites, value: limit}
+	}
+	v := invite{link: st.newLink(c.Hash, int64(c.Lifetime), from.as), uses: c.Uses, administrator: c.Administrator}
+	st.putInvite(v)
+	return reply{reason: reasonExpires, value: uint64(v.expires)}
+}
+
+// admitFromAdministrator enforces the limits that root does not have.
+func (c *addInviteCmd) admitFromAdministrator(st *state, creator string) reply {
+	made := 0
+	for _, v := range st.invitations {
+		if v.creator == creator {
+			made++
+		}
+	}
+	_, taken := st.invitations[c.Hash.ID()]
+	switch {
+	case c.Administrator:
+		return refusedNotRoot
+	case c.Lifetime == 0 || c.Lifetime > parley.MaxInviteLifetime || c.Uses > maxInviteUses:
+		return reply{code: parley.CodeBadRequest, reason: reasonInviteLimits}
+	case taken: // clients choose the hash, and must not replace the invitations of others
+		return reply{code: parley.CodeBadRequest, reason: reasonTokenTaken}
+	case made >= maxLinksOfAdministrator:
+		return reply{code: parley.CodeTooManyInvites, reason: reasonOwnInvites, value: maxLinksOfAdministrator}
+	}
+	return reply{}
+}
+
+// inDays converts a lifetime for the text of a refusal.
+func inDays(d time.Duration) int { return int(d / (24 * time.Hour)) }
+
+// revokeInviteCmd deletes an invitation.
+type revokeInviteCmd struct{ parley.RevokeInvite }
+
+func (c *revokeInviteCmd) check(actor) reply { return reply{} }
+
+func (c *revokeInviteCmd) apply(st *state, from origin) reply {
+	v, ok := st.invitations[c.ID]
+	switch {
+	case !ok:
+		return reply{code: parley.CodeNoSuchToken}
+	case v.administrator && from.as.kind != asRoot:
+		return refusedNotRoot
+	}
+	v.uses = 0
+	st.putInvite(v)
+	return reply{}
+}
+
+func (f *FSM) listInvites(q parley.Invites) (r parley.Result) {
+	now := f.cfg.Now().UnixNano()
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	var ids []parley.TokenID
+	for id, v := range f.st.invitations {
+		if (q.After == 0 || id > q.After) && !expired(v.expires, now) {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	if len(ids) > pageInvites {
+		ids, r.More = ids[:pageInvites], true
+	}
+	for _, id := range ids {
+		v := f.st.invitations[id]
+		r.Invites = append(r.Invites, parley.Invite{
+			ID:            id,
+			Uses:          v.uses,
+			Expires:       timeOf(v.expires),
+			Creator:       f.st.displayName("", v.creator),
+			Administrator: v.administrator,
+		})
+	}
+	return r
+}

@@ -1,0 +1,175 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/parley-chat/parley/api/parley"
+)
+
+// reset is a stored link that sets a user's password. The flags are those of [parley.Reset].
+type reset struct {
+	link
+	begun, announced bool
+}
+
+// resetRecord loads a reset link from a checkpoint, and reports whether it is well-formed.
+func (c *contents) resetRecord(key, payload string) bool {
+	r := reader{s: payload}
+	user := strings.TrimPrefix(key, prefixReset)
+	c.resets[user] = reset{link: readLink(&r), begun: r.bool(), announced: r.bool()}
+	return r.done() && c.directory.get(user) != nil
+}
+
+func (st *state) putReset(user string, r reset) {
+	st.resets[strings.Clone(user)] = r
+	st.setRecord(prefixReset+user, string(appendBool(appendBool(r.append(nil), r.begun), r.announced)))
+}
+
+// dropReset deletes the reset link for a user, if there is one.
+func (st *state) dropReset(user string) {
+	if _, ok := st.resets[user]; ok {
+		delete(st.resets, user)
+		st.setRecord(prefixReset+user, "")
+	}
+}
+
+// dropResets deletes the reset links that match.
+func (st *state) dropResets(match func(reset) bool) {
+	for user, r := range st.resets {
+		if match(r) {
+			st.dropReset(user)
+		}
+	}
+}
+
+// A reset link is used in three steps, so that the user's devices hear of it while they still exist:
+// beginResetCmd, the leader's AnnouncedReset, and finishResetCmd. See ADR 120.
+
+// begunResetLifetime is how long a link works once it has been presented. The devices are notified only then,
+// so its holder must not be able to finish days later, when the user has other devices or has forgotten it.
+const begunResetLifetime = 15 * time.Minute
+
+var refusedResetLink = reply{code: parley.CodePermissionDenied, reason: reasonResetLink}
+
+// addResetCmd stores the hash of a reset link, in place of the user's previous one.
+type addResetCmd struct{ parley.AddReset }
+
+func (c *addResetCmd) check(actor) reply {
+	if c.Lifetime <= 0 || c.Lifetime > parley.MaxResetLifetime {
+		return reply{code: parley.CodeBadRequest, reason: reasonResetLifetime}
+	}
+	return foldUserName(&c.User)
+}
+
+func (c *addResetCmd) apply(st *state, from origin) reply {
+	st.dropResets(func(r reset) bool { return expired(r.expires, st.now) })
+	made := 0
+	for user, r := range st.resets {
+		if r.creator == from.as.name && user != c.User {
+			made++
+		}
+	}
+	switch {
+	case st.directory.get(c.User) == nil:
+		return reply{code: parley.CodeNoSuchUser}
+	case st.administrators[c.User]:
+		return refusedTargetAdministrator
+	case made >= maxLinksOfAdministrator && from.as.kind != asRoot:
+		return reply{code: parley.CodeTooManyInvites, reason: reasonOwnResets, value: maxLinksOfAdministrator}
+	}
+	r := reset{link: st.newLink(c.Hash, int64(c.Lifetime), from.as)}
+	st.putReset(c.User, r)
+	st.postNotice(notice{to: c.User, text: fmt.Sprintf("A link that resets your password was made by %s. "+
+		"If you have not asked for it, change your password: that ends the link.", st.creatorOf(r.link))})
+	return reply{reason: reasonExpires, value: uint64(r.expires)}
+}
+
+// creatorOf names the creator of a link for people.
+func (st *state) creatorOf(l link) string {
+	return cmp.Or(st.displayName("", l.creator), parley.Administrator)
+}
+
+// beginResetCmd records that somebody has presented a reset link.
+type beginResetCmd struct{ parley.BeginReset }
+
+func (c *beginResetCmd) check(actor) reply { return foldUserName(&c.User) }
+
+func (c *beginResetCmd) apply(st *state, _ origin) reply {
+	r := st.resets[c.User]
+	if !r.opensWith(c.Hash, st.now) {
+		return refusedResetLink
+	}
+	if !r.begun {
+		r.begun, r.expires = true, min(r.expires, st.now+int64(begunResetLifetime))
+		r.announced = !st.notificationsOn() || st.profiles.devices[c.User] == 0
+		st.putReset(c.User, r)
+	}
+	return reply{}
+}
+
+// AnnouncedReset says that the leader has notified a user's devices of a reset, or has given up.
+type AnnouncedReset struct {
+	User string         // case-folded
+	Link parley.TokenID // the report has no effect if another link has replaced this one
+}
+
+func (a AnnouncedReset) apply(st *state) {
+	if r := st.resets[a.User]; r.begun && r.hash.ID() == a.Link {
+		r.announced = true
+		st.putReset(a.User, r)
+	}
+}
+
+// finishResetCmd sets the new password, and ends all logins of the user.
+type finishResetCmd struct{ parley.FinishReset }
+
+func (c *finishResetCmd) check(actor) reply {
+	return cmp.Or(checkVerifier(c.Verifier), foldUserName(&c.User))
+}
+
+func (c *finishResetCmd) apply(st *state, from origin) reply {
+	r := st.resets[c.User]
+	if !r.opensWith(c.Hash, st.now) || !r.announced {
+		return refusedResetLink
+	}
+	// The account may have been stolen, so no token and no device is trusted. Webhooks stay, as for a
+	// disabled user, so that no alert is lost.
+	st.removeTokens(c.User, func(t token) bool { return !t.isWebhook() })
+	st.dropDevices(c.User)
+	st.changePassword(c.User, c.Verifier, from.pos)
+	st.postNotice(notice{to: c.User, text: fmt.Sprintf("Your password was reset with a link from %s. "+
+		"All your logins and tokens have ended, except webhooks. Add your devices again, or you will miss urgent messages.",
+		st.creatorOf(r.link))})
+	if st.company.isLinked(c.User) {
+		st.announceLink(c.User, "stays", st.company.links[c.User].address)
+	}
+	return reply{}
+}
+
+// BegunReset is a password reset that waits until the leader has notified the user's devices.
+type BegunReset struct {
+	AnnouncedReset        // the report that lets it go on
+	Name           string // the user's display name
+	Creator        string // who has made the link, for people
+	Devices        []Item // the profile items that register the user's devices
+}
+
+// BegunResets returns the resets that wait for the leader, in no particular order.
+func (f *FSM) BegunResets() (all []BegunReset) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	for user, r := range f.st.resets {
+		if r.begun && !r.announced {
+			all = append(all, BegunReset{
+				AnnouncedReset: AnnouncedReset{User: user, Link: r.hash.ID()},
+				Name:           f.st.displayName(user, user),
+				Creator:        f.st.creatorOf(r.link),
+				Devices:        f.st.profiles.of[user].devices(),
+			})
+		}
+	}
+	return all
+}

@@ -1,0 +1,368 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/codec"
+)
+
+// An urgent message is open from when it is stored until endUrgent. Whom it is meant for, and who can be
+// reached, is derived from the state whenever it is needed (paging_recipients.go). Only what the state
+// cannot know is stored, by commands of the leader: what push services have accepted, who was using a
+// client, and that the message has escalated. See ADR 108.
+
+// urgentMessage is what the state knows about an urgent message, apart from the message itself. So its
+// reminders continue even if the room evicts it. The exported fields are stored as CBOR.
+type urgentMessage struct {
+	Urgent
+
+	To         string // the case-folded name of the room or the recipient
+	Sender     string // the case-folded name of the sender; for a webhook, of its room
+	Maker      string // the person who is charged for it: the sender, or the creator of the webhook
+	MakerGone  bool   `cbor:",omitempty"` // the creator was deleted before, so a user of that name is somebody else
+	Credential uint64 // of the sender's login; for a webhook, the ID of its token
+	Attributes parley.Attributes
+
+	Named      []string // the case-folded names after an @ in the latest text; there need be no such users
+	NamesAll   bool     // the latest text has "@all"
+	Restricted bool     // the sender may not mention everybody, so it never goes to the whole room
+	Escalated  bool
+
+	// Only an open message has these.
+	Excerpt string           // the beginning of the latest text
+	reached map[string]reach // by case-folded name; each is a record of its own
+
+	// Only a message that has ended has these.
+	Outcome parley.Outcome
+	Final   tally
+}
+
+// reach is how an urgent message has reached a recipient. A greater one replaces a lesser one. The numbers
+// are stored, so they never change.
+type reach uint8
+
+const (
+	reachActive  reach = 1 + iota // the recipient was using a client
+	reachBrowser                  // a push service has accepted a notification for a browser
+	reachPhone                    // a push service such as ntfy has accepted one
+)
+
+// maxFinalReports is how many urgent messages the state remembers after their end.
+const maxFinalReports = 4096
+
+func (u *urgentMessage) isOpen() bool      { return u.Outcome.State == parley.UrgentOpen }
+func (u *urgentMessage) fromWebhook() bool { return isRoom(u.Sender) }
+
+// names reports whether the latest text of the message names a user.
+func (u *urgentMessage) names(user string) bool { return slices.Contains(u.Named, user) }
+
+func urgentKey(id parley.MessageID) string { return keyUrgent + id.String() }
+
+// reachKey sorts directly after the key of its message, so a checkpoint loads the message first.
+func reachKey(id parley.MessageID, user string) string { return urgentKey(id) + user }
+
+// searchUrgent returns the index at which a message is or belongs in a list that is sorted by ID.
+func searchUrgent(list []*urgentMessage, id parley.MessageID) (i int, found bool) {
+	return slices.BinarySearchFunc(list, id, func(u *urgentMessage, id parley.MessageID) int {
+		return cmp.Compare(u.ID, id)
+	})
+}
+
+// openUrgentMessage returns the open urgent message with an ID, or nil.
+func (n *notifications) openUrgentMessage(id parley.MessageID) *urgentMessage {
+	if i, found := searchUrgent(n.urgent, id); found {
+		return n.urgent[i]
+	}
+	return nil
+}
+
+// urgentMessage returns the urgent message with an ID, open or not. It returns nil if it is forgotten.
+func (n *notifications) urgentMessage(id parley.MessageID) *urgentMessage {
+	if i, found := searchUrgent(n.endedUrgent, id); found {
+		return n.endedUrgent[i]
+	}
+	return n.openUrgentMessage(id)
+}
+
+// urgentRecord loads an urgent message or whom it has reached from a checkpoint, and reports whether the
+// record is well-formed.
+func (n *notifications) urgentRecord(key, payload string) bool {
+	if last := len(n.urgent) - 1; last >= 0 {
+		if user, isReach := strings.CutPrefix(key, urgentKey(n.urgent[last].ID)); isReach {
+			if len(payload) != 1 {
+				return false
+			}
+			n.urgent[last].reached[user] = reach(payload[0])
+			return true
+		}
+	}
+	u := new(urgentMessage)
+	if codec.Entries.Unmarshal([]byte(payload), u) != nil || key != urgentKey(u.ID) {
+		return false
+	}
+	if u.isOpen() {
+		u.reached = make(map[string]reach)
+		n.urgent = append(n.urgent, u)
+	} else {
+		n.endedUrgent = append(n.endedUrgent, u)
+	}
+	return true
+}
+
+// putUrgent stores a new or changed urgent message, and tells its readers.
+func (st *state) putUrgent(u *urgentMessage) {
+	st.storeUrgent(u)
+	st.announceUrgent(u)
+}
+
+func (st *state) storeUrgent(u *urgentMessage) {
+	payload, err := codec.Marshal(u)
+	if err != nil {
+		panic(fmt.Sprintf("urgentMessage has a field that CBOR cannot encode: %v", err))
+	}
+	st.setRecord(urgentKey(u.ID), string(payload))
+}
+
+// isStored reports whether any mailbox still has an urgent message.
+func (st *state) isStored(u *urgentMessage) bool {
+	for offset, name := range mailboxesOfCopies(u.Sender, u.To) {
+		if box := st.directory.get(name); box != nil && st.directory.has(box, uint64(u.ID)|uint64(offset)) {
+			return true
+		}
+	}
+	return false
+}
+
+// redactReport deletes what the report of an urgent message that has ended has taken from its text, because
+// that message is redacted or removed. It does nothing for other messages.
+func (st *state) redactReport(id parley.MessageID) {
+	i, found := searchUrgent(st.endedUrgent, id)
+	if !found {
+		return
+	}
+	u := st.endedUrgent[i]
+	u.Named = nil
+	u.Attributes = u.Attributes.With(map[string]string{parley.AttrName: ""})
+	u.Final.Recipients = slices.DeleteFunc(u.Final.Recipients, func(r parley.Recipient) bool {
+		return r.Status == parley.RecipientNotMember // it can be any word after an @
+	})
+	st.storeUrgent(u)
+}
+
+// putReach records that an open urgent message has reached a user.
+func (st *state) putReach(u *urgentMessage, user string, r reach) {
+	if r > u.reached[user] {
+		u.reached[user] = r
+		st.setRecord(reachKey(u.ID, user), string([]byte{byte(r)}))
+		st.announceUrgent(u)
+	}
+}
+
+func (st *state) dropReach(u *urgentMessage, user string) {
+	if u.reached[user] != 0 {
+		delete(u.reached, user)
+		st.setRecord(reachKey(u.ID, user), "")
+	}
+}
+
+// endUrgent ends an urgent message, and so its reminders, and makes its report final. It does nothing
+// unless the message is open. Every end goes through here.
+func (st *state) endUrgent(id parley.MessageID, outcome parley.Outcome) {
+	i, open := searchUrgent(st.urgent, id)
+	if !open {
+		return
+	}
+	u := st.urgent[i]
+	st.urgent = slices.Delete(st.urgent, i, i+1)
+	u.Final = st.audienceOf(u).finalTally()
+	u.Outcome = parley.Outcome{State: outcome.State, By: strings.Clone(outcome.By), Via: strings.Clone(outcome.Via)}
+	u.Excerpt = "" // from now on, the text must not outlive a deletion or the room's retention
+	for user := range u.reached {
+		st.dropReach(u, user)
+	}
+	u.reached = nil
+	st.putUrgent(u)
+
+	i, _ = searchUrgent(st.endedUrgent, id)
+	st.endedUrgent = slices.Insert(st.endedUrgent, i, u)
+	if !st.isStored(u) {
+		st.redactReport(id)
+	}
+	if len(st.endedUrgent) > maxFinalReports {
+		st.setRecord(urgentKey(st.endedUrgent[0].ID), "")
+		st.endedUrgent = slices.Delete(st.endedUrgent, 0, 1)
+	}
+}
+
+// abortUrgent ends the matching urgent messages, each with a notice. because completes its sentence.
+func (st *state) abortUrgent(because string, match func(*urgentMessage) bool) {
+	for i := 0; i < len(st.urgent); {
+		u := st.urgent[i]
+		if !match(u) {
+			i++
+			continue
+		}
+		st.endUrgent(u.ID, parley.Outcome{State: parley.UrgentEnded})
+		st.postUrgentNotice(u, "has ended without a confirmation, because "+because)
+	}
+}
+
+// maxExpiredAtOnce limits how many urgent messages one command ends because of their age.
+const maxExpiredAtOnce = 256
+
+// expireUrgent ends the urgent messages that nobody has confirmed in time, each with a notice.
+func (st *state) expireUrgent() {
+	for range maxExpiredAtOnce {
+		if len(st.urgent) == 0 || st.urgent[0].Active(timeOf(st.now)) {
+			return
+		}
+		u := st.urgent[0]
+		st.endUrgent(u.ID, parley.Outcome{State: parley.UrgentUnconfirmed})
+		st.postUrgentNotice(u, fmt.Sprintf("was not confirmed within %d minutes, and notifies nobody any more",
+			parley.UrgentFor/time.Minute))
+	}
+}
+
+// postUrgentNotice says in the conversation of an urgent message what has become of it, in a way that
+// notifies its sender, or the creator of its webhook. If the conversation is gone, the notice goes to whoever
+// is left. It does not quote the message, because nobody could delete the quote.
+func (st *state) postUrgentNotice(u *urgentMessage, predicate string) {
+	from := u.From
+	if u.fromWebhook() {
+		from = "a webhook"
+	}
+	st.followUp(func(pos uint64) {
+		n := notice{re: u.ID, text: "The urgent message from " + from + " " + predicate + "."}
+		switch {
+		case isRoom(u.To) && st.existedAt(u.To, u.ID):
+			n.to = u.To
+			if !u.MakerGone && st.existedAt(u.Maker, u.ID) {
+				n.mention = u.Maker
+			}
+		case !u.MakerGone && st.existedAt(u.Maker, u.ID):
+			n.to = u.Maker
+			if st.existedAt(u.To, u.ID) {
+				n.peer = u.To
+			}
+		case st.existedAt(u.To, u.ID):
+			n.to = u.To
+		}
+		st.storeNotice(n, pos)
+	})
+}
+
+// existedAt reports whether the user or room that has a name now already existed when a message was sent.
+func (st *state) existedAt(name string, id parley.MessageID) bool {
+	box := st.directory.get(name)
+	return box != nil && uint64(box.incarnation) < uint64(id)
+}
+
+// announceUrgent sends a [parley.EventUrgent] for a message at the end of the log entry, once however
+// often it is called, and wakes the leader's notifier. former are users who may no longer be among the
+// message's readers by then.
+func (st *state) announceUrgent(u *urgentMessage, former ...string) {
+	st.urgentChanges++
+	u.Revision = st.urgentChanges
+	if st.unannounced == nil {
+		st.unannounced = make(map[*urgentMessage][]string)
+	}
+	st.unannounced[u] = append(st.unannounced[u], former...)
+}
+
+// scheduleUrgentEvents adds a follow-up for each message that announceUrgent was called for.
+func (st *state) scheduleUrgentEvents() {
+	if len(st.unannounced) == 0 {
+		return
+	}
+	byID := func(a, b *urgentMessage) int { return cmp.Compare(a.ID, b.ID) }
+	for _, u := range slices.SortedFunc(maps.Keys(st.unannounced), byID) {
+		former := st.unannounced[u]
+		st.followUp(func(uint64) { st.tellUrgent(u, former) })
+	}
+	st.unannounced = nil
+}
+
+// tellUrgent sends the event for an urgent message to the two users of a direct message. In a room, it
+// sends it to the members, to the invited users whom the message names, and to others.
+func (st *state) tellUrgent(u *urgentMessage, others []string) {
+	tell := func(kind EventKind, key, conversation string) {
+		box := st.directory.get(key)
+		if box == nil || conversation == "" {
+			return
+		}
+		var subject parley.Incarnation
+		if kind == EventForUser {
+			subject = box.incarnation
+		}
+		e := &parley.Event{Kind: parley.EventUrgent, Conversation: conversation, Message: u.ID}
+		st.logEventIn(&st.recentUrgent, kind, box, subject, e)
+	}
+	if !isRoom(u.To) {
+		tell(EventForUser, u.To, u.From)
+		if u.Sender != u.To {
+			tell(EventForUser, u.Sender, st.displayName(u.Sender, u.To))
+		}
+		return
+	}
+	r, conversation := st.rooms[u.To], st.displayName(u.To, u.To)
+	if r == nil {
+		return
+	}
+	tell(EventForMembers, u.To, conversation)
+	others = append(others, st.invitedAddressees(u)...)
+	slices.Sort(others)
+	for _, user := range slices.Compact(others) {
+		if r.members[user].role < parley.RoomMember {
+			tell(EventForUser, user, conversation)
+		}
+	}
+}
+
+// invitedAddressees returns the users whom an urgent message names, and who are only invited to its room.
+func (st *state) invitedAddressees(u *urgentMessage) (users []string) {
+	for _, user := range u.Named { // a direct message has none
+		if st.rooms[u.To].members[user].role == parley.RoomInvited {
+			users = append(users, user)
+		}
+	}
+	return users
+}
+
+// announceUrgentIn announces the open urgent messages of a room, whose recipients may be about to change.
+// user is the one whose role changes, or "".
+func (st *state) announceUrgentIn(room, user string) {
+	role := st.rooms[room].members[user].role
+	for _, u := range st.announceable(func(u *urgentMessage) bool { return u.To == room }) {
+		if role >= parley.RoomMember || role == parley.RoomInvited && u.names(user) {
+			st.announceUrgent(u, user)
+		} else {
+			st.announceUrgent(u)
+		}
+	}
+}
+
+// announceUrgentFor announces the open urgent messages that are meant for a user, whose devices or
+// mutes have changed.
+func (st *state) announceUrgentFor(user string) {
+	for _, u := range st.announceable(func(u *urgentMessage) bool { return st.audienceOf(u).includes(user) }) {
+		st.announceUrgent(u)
+	}
+}
+
+// announceable returns the open urgent messages that match, limited in the same way as a client's list.
+// Without a limit, each cheap command could cause thousands of events.
+func (st *state) announceable(match func(*urgentMessage) bool) []*urgentMessage {
+	var matching []*urgentMessage
+	for _, u := range st.urgent {
+		if match(u) {
+			matching = append(matching, u)
+		}
+	}
+	return chooseListed(matching)
+}

@@ -1,0 +1,317 @@
+package fsm
+
+import (
+	"cmp"
+	"iter"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/parley-chat/parley/api/parley"
+)
+
+// report returns the report of an urgent message for a user who may see it.
+func (st *state) report(u *urgentMessage, user string, now time.Time) parley.Report {
+	r := parley.Report{
+		Conversation: u.From,
+		Message:      &parley.Message{ID: u.ID, From: u.From, Time: u.Time, Attributes: u.Attributes, Body: u.Excerpt},
+		Outcome:      u.Outcome,
+		Escalated:    u.Escalated,
+	}
+	r.Message.To = st.displayName(u.Sender, u.To)
+	if room := st.rooms[u.To]; room != nil || user == u.Sender {
+		r.Conversation = r.Message.To
+		r.Invited = room != nil && room.members[user].role == parley.RoomInvited
+	}
+	t := u.Final
+	if u.isOpen() {
+		a := st.audienceAt(u, now)
+		t = a.tally()
+		r.Escalated, r.EscalatesAt = a.escalated, a.escalatesAt()
+	}
+	r.Recipients, r.Counts = slices.Clone(t.Recipients), maps.Clone(t.Counts)
+	r.Reachable = u.Outcome.State == parley.UrgentConfirmed ||
+		t.Counts[parley.RecipientSent]+t.Counts[parley.RecipientActive] > 0 ||
+		t.Counts[parley.RecipientPending] > 0 && u.isOpen()
+	if room := st.rooms[u.To]; room != nil && u.isOpen() && !r.Reachable && len(u.Named) == 0 {
+		if room.members[user].role >= parley.RoomMember {
+			r.NotJoined = room.countInvited()
+		}
+	}
+	return r
+}
+
+// countInvited returns the number of users who are invited to the room, and have not joined it.
+func (r *room) countInvited() (n int) {
+	for _, m := range r.members {
+		if m.role == parley.RoomInvited {
+			n++
+		}
+	}
+	return n
+}
+
+// maySeeReport reports whether an urgent message is in the conversation of a query, and the asker may see its
+// report. The names in q are case-folded.
+func (st *state) maySeeReport(u *urgentMessage, q parley.GetReport) bool {
+	switch {
+	case !u.isIn(q.Conversation, q.By):
+		return false
+	case q.SentWith != 0:
+		return u.Sender == q.By && u.Credential == uint64(q.SentWith)
+	case !isRoom(u.To):
+		return st.existedAt(q.By, u.ID)
+	case !st.existedAt(u.To, u.ID):
+		return false
+	}
+	role := st.rooms[u.To].members[q.By].role
+	return role >= parley.RoomMember || role == parley.RoomInvited && u.names(q.By)
+}
+
+// findReport returns the urgent message that a query asks for, or nil. The names in q are case-folded.
+func (st *state) findReport(q parley.GetReport) *urgentMessage {
+	if q.ID != 0 {
+		if u := st.urgentMessage(q.ID); u != nil && st.maySeeReport(u, q) {
+			return u
+		}
+		return nil
+	}
+	newest := func(list []*urgentMessage, match func(*urgentMessage) bool) *urgentMessage {
+		for _, u := range slices.Backward(list) {
+			if st.maySeeReport(u, q) && match(u) {
+				return u
+			}
+		}
+		return nil
+	}
+	isForAsker := func(u *urgentMessage) bool { return st.audienceOf(u).notifies(q.By) }
+	always := func(*urgentMessage) bool { return true }
+	return cmp.Or(newest(st.urgent, isForAsker), newest(st.urgent, always), newest(st.endedUrgent, always))
+}
+
+func (f *FSM) getReport(q parley.GetReport) parley.Result {
+	q.Conversation, _ = foldConversation(q.Conversation) // an invalid name has no report
+	q.By, _ = foldConversation(q.By)                     // a webhook has the name of its room
+	now := f.cfg.Now()
+	result := reply{code: parley.CodeNoSuchUser, reason: reasonNoReport}.result()
+	f.mu.RLock()
+	if u := f.st.findReport(q); u != nil {
+		q.ID = u.ID
+		result = parley.Result{Reports: []parley.Report{f.st.report(u, q.By, now)}}
+		if q.SentWith != 0 { // such a token may not see who is in the room
+			result.Reports[0].NotJoined = 0
+		}
+	}
+	f.mu.RUnlock()
+	if result.Code == parley.CodeOK && result.Reports[0].State != parley.UrgentOpen && q.SentWith == 0 {
+		found := f.history(parley.History{Of: q.Conversation, By: q.By, After: q.ID - 1, Limit: 1}).Messages
+		if len(found) == 1 && found[0].ID == q.ID {
+			result.Reports[0].Message.Body = excerpt(found[0].Body)
+		}
+	}
+	return result
+}
+
+// previewReport runs the checks of an urgent message, and reports on one that it does not store. The caller
+// must have checked that the user has logged in.
+func (f *FSM) previewReport(q parley.PreviewReport) parley.Result {
+	user, displayName, rep := foldName(q.By, parley.CodeNoSuchUser)
+	if rep.refused() {
+		return rep.result()
+	}
+	urgent := parley.MakeAttributes(map[string]string{parley.AttrUrgent: "true"})
+	checked, rep := checkSend(parley.Send{To: q.Conversation, Body: q.Body, Attributes: urgent}, nil, nil)
+	if rep.refused() {
+		return rep.result()
+	}
+	send := &sendCmd{
+		origin:    origin{as: actor{kind: asUser, name: user}},
+		to:        checked.To,
+		text:      displayName + string(checked.Attributes),
+		senderLen: len(displayName),
+		attrLen:   len(checked.Attributes),
+	}
+	now := f.cfg.Now()
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	st := f.st
+	if st.directory.get(send.to) == nil {
+		return parley.Result{Code: parley.CodeNoSuchUser}
+	}
+	r := st.rooms[send.to]
+	if r != nil {
+		if rep := r.checkCanSend(r.members[user], false); rep.refused() {
+			return rep.result()
+		}
+		send.candidates = send.attributes().Get(parley.AttrMentions)
+	}
+	if rep := st.admitUrgent(send, r); rep.refused() {
+		return rep.result()
+	}
+	u := st.newUrgent(send)
+	u.Time = now
+	report := st.report(u, user, now)
+	report.Message = nil
+	if !report.EscalatesAt.IsZero() {
+		report.EscalatesAfter = report.EscalatesAt.Sub(now)
+	}
+	return parley.Result{Reports: []parley.Report{report}}
+}
+
+func (f *FSM) listUrgent(q parley.ListUrgent) parley.Result {
+	user, _, rep := foldName(q.User, parley.CodeNoSuchUser)
+	if rep.refused() {
+		return rep.result()
+	}
+	now := f.cfg.Now()
+	f.mu.RLock()
+	box := f.st.directory.get(user)
+	if box == nil {
+		f.mu.RUnlock()
+		return parley.Result{Code: parley.CodeNoSuchUser}
+	}
+	result := parley.Result{Incarnation: box.incarnation}
+	f.mu.RUnlock()
+	var waiting []*urgentMessage
+	for st, u := range f.eachOpenUrgent() {
+		if st.waitsFor(u, user, now) {
+			waiting = append(waiting, u)
+		}
+	}
+	for _, chosen := range chooseListed(waiting) {
+		f.mu.RLock()
+		// The state may have changed while it was not locked.
+		if u := f.st.openUrgentMessage(chosen.ID); u != nil && f.st.waitsFor(u, user, now) {
+			result.Reports = append(result.Reports, f.st.report(u, user, now))
+		}
+		f.mu.RUnlock()
+	}
+	return result
+}
+
+// waitsFor reports whether an open urgent message of somebody else notifies a user.
+func (st *state) waitsFor(u *urgentMessage, user string, now time.Time) bool {
+	// Most messages are for other users and rooms, which is quick to tell.
+	concerns := u.To == user || isRoom(u.To) && st.rooms[u.To].members[user].role >= parley.RoomInvited
+	return concerns && u.Sender != user && st.audienceAt(u, now).notifies(user)
+}
+
+// chooseListed returns at most [parley.MaxListedUrgent] of a list of messages, both oldest first. The people
+// who are charged for them take turns, so that a few cannot crowd out the others. It reads only fields
+// that never change, and so needs no lock.
+func chooseListed(all []*urgentMessage) []*urgentMessage {
+	if len(all) <= parley.MaxListedUrgent {
+		return all
+	}
+	var rounds [][]*urgentMessage // rounds[0] has each person's oldest message, and so on
+	seen := make(map[string]int)
+	for _, u := range all {
+		round := seen[u.Maker]
+		seen[u.Maker]++
+		if round == len(rounds) {
+			rounds = append(rounds, nil)
+		}
+		rounds[round] = append(rounds[round], u)
+	}
+	chosen := slices.Concat(rounds...)[:parley.MaxListedUrgent]
+	slices.SortFunc(chosen, func(a, b *urgentMessage) int { return cmp.Compare(a.ID, b.ID) })
+	return chosen
+}
+
+// eachOpenUrgent yields the open urgent messages, oldest first. It holds the state's lock while it yields,
+// and releases it in between, so that commands never wait for all of them.
+func (f *FSM) eachOpenUrgent() iter.Seq2[*state, *urgentMessage] {
+	return func(yield func(*state, *urgentMessage) bool) {
+		var after parley.MessageID
+		yieldNext := func() bool {
+			f.mu.RLock()
+			defer f.mu.RUnlock()
+			i, _ := searchUrgent(f.st.urgent, after+1)
+			if i == len(f.st.urgent) {
+				return false
+			}
+			after = f.st.urgent[i].ID
+			return yield(f.st, f.st.urgent[i])
+		}
+		for yieldNext() {
+		}
+	}
+}
+
+// Urgent is an open urgent message, as the leader needs it to send notifications.
+type Urgent struct {
+	ID      parley.MessageID
+	Time    time.Time // when the message was sent
+	Mailbox string    // name of the room, DM history or user's mailbox that holds the message
+	From    string    // the sender's display name
+	// Revision changes when the message's recipients or their devices may have changed. It is not replicated.
+	Revision uint64 `cbor:"-"`
+}
+
+// Active reports whether an urgent message is still recent enough to cause reminders.
+func (u *Urgent) Active(now time.Time) bool { return now.Sub(u.Time) < parley.UrgentFor }
+
+// OpenUrgent returns the urgent message with the given ID. It returns false if the message is no
+// longer open, for example because it was confirmed or redacted.
+func (f *FSM) OpenUrgent(id parley.MessageID) (Urgent, bool) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	if u := f.st.openUrgentMessage(id); u != nil {
+		return u.Urgent, true
+	}
+	return Urgent{}, false
+}
+
+// OpenUrgentCount returns the number of open urgent messages.
+func (f *FSM) OpenUrgentCount() int {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return len(f.st.urgent)
+}
+
+// UrgentOutcome returns the state of an urgent message. It is zero if the cluster has forgotten the message.
+func (f *FSM) UrgentOutcome(id parley.MessageID) parley.Outcome {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	if u := f.st.urgentMessage(id); u != nil {
+		return u.Outcome
+	}
+	return parley.Outcome{}
+}
+
+// UrgentChanged returns a channel that gets a value after an urgent message was opened, has changed or has
+// ended. Changes are coalesced, and there can be only one receiver.
+func (f *FSM) UrgentChanged() <-chan struct{} { return f.urgentChanged }
+
+// UrgentDue returns what the leader must commit now, so that urgent messages escalate and end in time.
+// ok is false if that is nothing. There may be more afterwards.
+func (f *FSM) UrgentDue() (p UrgentProgress, ok bool) {
+	if f.OpenUrgentCount() == 0 {
+		return p, false
+	}
+	now := f.cfg.Now()
+	for st, u := range f.eachOpenUrgent() {
+		if !u.Active(now) {
+			p.Expire = true
+			continue
+		}
+		a := st.audienceAt(u, now)
+		if a.escalated && !u.Escalated {
+			p.Escalate = append(p.Escalate, u.ID)
+		}
+		// Unless this is stored, the message would escalate when the user has been idle for a while, or when a
+		// node that has not heard of the user becomes the leader.
+		for _, user := range a.first {
+			if u.reached[user] == 0 && a.includes(user) && a.statusOf(user) == parley.RecipientActive {
+				p.Reached = append(p.Reached, Reached{Message: u.ID, User: user, Incarnation: st.directory.get(user).incarnation})
+			}
+		}
+		if len(p.Escalate)+len(p.Reached) >= maxUrgentProgress {
+			break
+		}
+	}
+	return p, p.Expire || len(p.Escalate)+len(p.Reached) > 0
+}
+
+// maxUrgentProgress roughly limits the size of one command, because chat messages wait behind it.
+const maxUrgentProgress = 1024
