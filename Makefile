@@ -68,7 +68,7 @@ senders: ## the real Alertmanager, slack-go, shoutrrr, Apprise, borgmatic and ZF
 	cd test/senders && ./build.sh && $(GO) test -mod=mod -count=1 -v .
 
 .PHONY: login-zitadel
-login-zitadel: ## the company login in Chromium, at the example server of zitadel/oidc
+login-zitadel: ## single sign-on in Chromium, at the example server of zitadel/oidc
 	cd test/providers && $(GO) test -mod=mod -count=1 -v .
 
 .PHONY: login-dex

@@ -128,7 +128,7 @@ func (c *deleteUserCmd) apply(st *state, from origin) reply {
 	}
 	st.dropReset(c.Name)
 	st.dropLinksOf(c.Name)
-	st.dropCompanyLink(c.Name)
+	st.dropSSOIdentity(c.Name)
 	st.leaveRooms(from.as, c.Name)
 	st.removeMailbox(box)
 	st.dropProfile(c.Name)

@@ -165,13 +165,13 @@ func (f *FSM) listAccounts(q parley.Accounts) parley.Result {
 			return parley.Refusal(err)
 		}
 		status := parley.AccountStatus{
-			Name:           cmp.Or(a.Name, name), // a user that was just deleted stays, because it may be the cursor
-			Administrator:  a.Administrator,
-			Disabled:       a.Disabled,
-			HasPassword:    a.HasPassword(),
-			Tokens:         len(a.Tokens),
-			CompanyLinked:  a.CompanyLinked,
-			CompanyAddress: a.CompanyAddress,
+			Name:          cmp.Or(a.Name, name), // a user that was just deleted stays, because it may be the cursor
+			Administrator: a.Administrator,
+			Disabled:      a.Disabled,
+			HasPassword:   a.HasPassword(),
+			Tokens:        len(a.Tokens),
+			SSOLinked:     a.SSOLinked,
+			SSOAddress:    a.SSOAddress,
 		}
 		if a.Reset.Expires.After(now) {
 			status.ResetExpires = a.Reset.Expires

@@ -152,7 +152,7 @@ func (st *state) dropLogin(name string) {
 	delete(st.disabled, name)
 }
 
-// loginIsValid reports whether the password, the company login or the token with which a user or a
+// loginIsValid reports whether the password, single sign-on or the token with which a user or a
 // webhook has logged in is still valid.
 func (st *state) loginIsValid(a *actor) bool {
 	l := st.login(a.name)
@@ -164,7 +164,7 @@ func (st *state) loginIsValid(a *actor) bool {
 		return t != nil && !expired(t.expires, st.now) && t.isWebhook() == a.isWebhook()
 	}
 	byPassword := a.credential == l.passwordChanged && l.hasPassword()
-	return byPassword || a.credential != 0 && a.credential == st.company.credential(a.name)
+	return byPassword || a.credential != 0 && a.credential == st.sso.credential(a.name)
 }
 
 // copyLogin returns a copy of a user's login for modification, or a blank login if the user has
@@ -256,9 +256,9 @@ func (f *FSM) Account(name string) (a parley.Account, err error) {
 		if r, ok := st.resets[key]; ok {
 			a.Reset = parley.Reset{Hash: r.hash, Expires: timeOf(r.expires), Begun: r.begun, Announced: r.announced}
 		}
-		a.CompanyAddress, a.CompanyCredential = st.company.links[key].address, st.company.credential(key)
-		if st.company.isLinked(key) {
-			a.CompanyLinked, a.CompanySubject = true, st.company.links[key].person.subject
+		a.SSOAddress, a.SSOCredential = st.sso.identities[key].address, st.sso.credential(key)
+		if st.sso.isLinked(key) {
+			a.SSOLinked, a.SSOSubject = true, st.sso.identities[key].person.subject
 		}
 		known = a.Key == "" || st.accounts == 0 && !isRoom(key)
 		if !known {

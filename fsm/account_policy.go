@@ -77,8 +77,8 @@ func (c *setPolicyCmd) check(actor) reply {
 
 func (c *setPolicyCmd) apply(st *state, _ origin) reply {
 	policy := c.Change.Apply(st.policy)
-	if st.company.settings.On() && !isClosed(policy) {
-		return refusedCompanyPolicy
+	if st.sso.settings.On() && !isClosed(policy) {
+		return refusedSSOPolicy
 	}
 	st.putPolicy(policy)
 	return reply{}

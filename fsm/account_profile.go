@@ -160,7 +160,7 @@ func (f *FSM) getProfile(q parley.GetProfile) parley.Result {
 		return parley.Result{Code: parley.CodeNoSuchUser}
 	}
 	p := &parley.Profile{Items: make(map[string]string), PushKey: f.st.publicPushKey(), Administrator: f.st.administrators[user]}
-	p.CompanyLinked, p.NoPassword = account.CompanyLinked, account.Verifier == parley.NoPassword
+	p.SSOLinked, p.NoPassword = account.SSOLinked, account.Verifier == parley.NoPassword
 	for _, it := range f.st.profiles.of[user].items {
 		p.Items[it.key] = it.value
 		if it.isDevice() {

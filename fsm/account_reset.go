@@ -143,8 +143,8 @@ func (c *finishResetCmd) apply(st *state, from origin) reply {
 	st.postNotice(notice{to: c.User, text: fmt.Sprintf("Your password was reset with a link from %s. "+
 		"All your logins and tokens have ended, except webhooks. Add your devices again, or you will miss urgent messages.",
 		st.creatorOf(r.link))})
-	if st.company.isLinked(c.User) {
-		st.announceLink(c.User, "stays", st.company.links[c.User].address)
+	if st.sso.isLinked(c.User) {
+		st.announceLink(c.User, "stays", st.sso.identities[c.User].address)
 	}
 	return reply{}
 }

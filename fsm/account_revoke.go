@@ -28,7 +28,7 @@ func (c *revokeSinceCmd) apply(st *state, from origin) reply {
 		st.err = err
 		return reply{}
 	}
-	st.putCompanySettings(turnedOff(st.company.settings))
+	st.putSSOSettings(turnedOff(st.sso.settings))
 	st.dropInvites(func(v invite) bool { return v.creator != "" })
 	st.dropResets(func(r reset) bool { return r.creator != "" })
 	for _, found := range search.sorted() {

@@ -14,35 +14,35 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// company is the state of company login; see ADR 128. The settings and each link are also records in
+// sso is the state of single sign-on; see ADR 128. The settings and each link are also records in
 // bucketRecords. A user has at most one link, so the limit of users bounds them.
-type company struct {
-	settings parley.CompanySettings
-	links    map[string]companyLink // by the folded name of the user
+type sso struct {
+	settings   parley.SSOSettings
+	identities map[string]ssoIdentity // by the folded name of the user
 
 	// These indexes of links hold folded names.
 	byPerson map[person]string
 	reserved map[string]string // by address, for the links without a person
 }
 
-func newCompany() company {
-	return company{links: make(map[string]companyLink), byPerson: make(map[person]string), reserved: make(map[string]string)}
+func newSSO() sso {
+	return sso{identities: make(map[string]ssoIdentity), byPerson: make(map[person]string), reserved: make(map[string]string)}
 }
 
 // person identifies somebody for ever; see OpenID Connect Core 1.0, section 5.7.
 type person struct{ issuer, subject string }
 
-// companyLink connects a user with a person.
-type companyLink struct {
+// ssoIdentity connects a user with a person.
+type ssoIdentity struct {
 	person  person // zero while the user is only reserved for the address
 	address string // for 'parley admin sync'; "" if the provider has verified none
 	pos     uint64 // position of the command that set the person
 	created int64  // time of that command, in Unix nanoseconds
 }
 
-func (l companyLink) isReservation() bool { return l.person == person{} }
+func (l ssoIdentity) isReservation() bool { return l.person == person{} }
 
-func (l companyLink) append(dst []byte) []byte {
+func (l ssoIdentity) append(dst []byte) []byte {
 	dst = appendString(dst, l.person.issuer)
 	dst = appendString(dst, l.person.subject)
 	dst = appendString(dst, l.address)
@@ -50,25 +50,25 @@ func (l companyLink) append(dst []byte) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(l.created))
 }
 
-// companyLinkRecord loads a link from a checkpoint, and reports whether it is well-formed.
-func (c *contents) companyLinkRecord(key, payload string) bool {
+// ssoIdentityRecord loads a link from a checkpoint, and reports whether it is well-formed.
+func (c *contents) ssoIdentityRecord(key, payload string) bool {
 	r := reader{s: payload}
-	user := strings.TrimPrefix(key, prefixCompanyLink)
-	l := companyLink{
+	user := strings.TrimPrefix(key, prefixSSOIdentity)
+	l := ssoIdentity{
 		person:  person{issuer: r.string(parley.MaxProviderText), subject: r.string(parley.MaxSubject)},
 		address: r.string(parley.MaxAddress),
 		pos:     r.uvarint(),
 		created: r.int64(),
 	}
-	isUnique := c.company.byPerson[l.person] == "" && (!l.isReservation() || c.company.reserved[l.address] == "")
-	c.company.set(user, l)
+	isUnique := c.sso.byPerson[l.person] == "" && (!l.isReservation() || c.sso.reserved[l.address] == "")
+	c.sso.set(user, l)
 	return r.done() && isUnique && c.directory.get(user) != nil
 }
 
-// keyCompany is the key in bucketRecords of the encoded [parley.CompanySettings].
-const keyCompany = "company"
+// keySSO is the key in bucketRecords of the encoded [parley.SSOSettings].
+const keySSO = "sso"
 
-func appendCompanySettings(dst []byte, s parley.CompanySettings) []byte {
+func appendSSOSettings(dst []byte, s parley.SSOSettings) []byte {
 	for _, text := range providerTexts(s.Provider) {
 		dst = appendString(dst, text)
 	}
@@ -76,15 +76,15 @@ func appendCompanySettings(dst []byte, s parley.CompanySettings) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(stampOf(s.Synced)))
 }
 
-func providerTexts(p parley.CompanyProvider) []string {
+func providerTexts(p parley.SSOProvider) []string {
 	return []string{p.Name, p.Issuer, p.ClientID, string(p.ClientSecret), p.Group}
 }
 
-// companyRecord loads the record keyCompany, and reports whether it is well-formed.
-func (c *contents) companyRecord(payload string) bool {
+// ssoRecord loads the record keySSO, and reports whether it is well-formed.
+func (c *contents) ssoRecord(payload string) bool {
 	r := reader{s: payload}
-	c.company.settings = parley.CompanySettings{
-		Provider: parley.CompanyProvider{
+	c.sso.settings = parley.SSOSettings{
+		Provider: parley.SSOProvider{
 			Name:         r.string(parley.MaxProviderText),
 			Issuer:       r.string(parley.MaxProviderText),
 			ClientID:     r.string(parley.MaxProviderText),
@@ -97,22 +97,22 @@ func (c *contents) companyRecord(payload string) bool {
 	return r.done()
 }
 
-// turnedOff returns the settings with company login off, and without the secret. The rest stays, so
+// turnedOff returns the settings with single sign-on off, and without the secret. The rest stays, so
 // that root can look up the issuer to which the links belong.
-func turnedOff(s parley.CompanySettings) parley.CompanySettings {
+func turnedOff(s parley.SSOSettings) parley.SSOSettings {
 	s.Setup, s.Provider.ClientSecret = 0, ""
 	return s
 }
 
-func (st *state) putCompanySettings(s parley.CompanySettings) {
-	st.company.settings = s
-	st.setAccountRecord(keyCompany, string(appendCompanySettings(nil, s)))
+func (st *state) putSSOSettings(s parley.SSOSettings) {
+	st.sso.settings = s
+	st.setAccountRecord(keySSO, string(appendSSOSettings(nil, s)))
 }
 
 // set stores a user's link in memory. It retains the strings.
-func (c *company) set(user string, l companyLink) {
+func (c *sso) set(user string, l ssoIdentity) {
 	c.remove(user)
-	c.links[user] = l
+	c.identities[user] = l
 	if l.isReservation() {
 		c.reserved[l.address] = user
 	} else {
@@ -121,40 +121,40 @@ func (c *company) set(user string, l companyLink) {
 }
 
 // remove deletes a user's link from memory, and reports whether there was one.
-func (c *company) remove(user string) bool {
-	l, ok := c.links[user]
+func (c *sso) remove(user string) bool {
+	l, ok := c.identities[user]
 	if ok && l.isReservation() {
 		delete(c.reserved, l.address)
 	}
 	delete(c.byPerson, l.person)
-	delete(c.links, user)
+	delete(c.identities, user)
 	return ok
 }
 
-func (st *state) putCompanyLink(user string, l companyLink) {
-	if st.company.links[user] != l {
-		st.company.set(strings.Clone(user), l)
-		st.setAccountRecord(prefixCompanyLink+user, string(l.append(nil)))
+func (st *state) putSSOIdentity(user string, l ssoIdentity) {
+	if st.sso.identities[user] != l {
+		st.sso.set(strings.Clone(user), l)
+		st.setAccountRecord(prefixSSOIdentity+user, string(l.append(nil)))
 	}
 }
 
-// dropCompanyLink deletes a user's link, and reports whether there was one.
-func (st *state) dropCompanyLink(user string) bool {
-	ok := st.company.remove(user)
+// dropSSOIdentity deletes a user's link, and reports whether there was one.
+func (st *state) dropSSOIdentity(user string) bool {
+	ok := st.sso.remove(user)
 	if ok {
-		st.setAccountRecord(prefixCompanyLink+user, "")
+		st.setAccountRecord(prefixSSOIdentity+user, "")
 	}
 	return ok
 }
 
 // identify returns the identity of somebody for whom the current provider has vouched.
-func (c *company) identify(p parley.CompanyPerson) person {
+func (c *sso) identify(p parley.SSOPerson) person {
 	return person{issuer: c.settings.Provider.Issuer, subject: p.Subject}
 }
 
 // userOf returns the folded name of the user that is linked to a person, or else of the one that is
 // reserved for the person's address, or "".
-func (c *company) userOf(p parley.CompanyPerson) string {
+func (c *sso) userOf(p parley.SSOPerson) string {
 	if user, ok := c.byPerson[c.identify(p)]; ok {
 		return user
 	}
@@ -162,23 +162,23 @@ func (c *company) userOf(p parley.CompanyPerson) string {
 }
 
 // isLinked reports whether a user is linked to a person at the current issuer.
-func (c *company) isLinked(user string) bool {
-	l := c.links[user]
+func (c *sso) isLinked(user string) bool {
+	l := c.identities[user]
 	return !l.isReservation() && l.person.issuer == c.settings.Provider.Issuer
 }
 
-// credential returns the [parley.Actor].Credential of a user's company logins, or 0 if there can be none.
+// credential returns the [parley.Actor].Credential of a user's SSO logins, or 0 if there can be none.
 // It changes with the provider's settings and with the link.
-func (c *company) credential(user string) uint64 {
+func (c *sso) credential(user string) uint64 {
 	if !c.settings.On() || !c.isLinked(user) {
 		return 0
 	}
-	return max(c.settings.Setup, c.links[user].pos)
+	return max(c.settings.Setup, c.identities[user].pos)
 }
 
 var (
-	refusedCompanyPolicy = reply{code: parley.CodeBadRequest, reason: reasonCompanyPolicy}
-	refusedCompanyProof  = reply{code: parley.CodePermissionDenied, reason: reasonCompanyProof}
+	refusedSSOPolicy = reply{code: parley.CodeBadRequest, reason: reasonSSOPolicy}
+	refusedSSOProof  = reply{code: parley.CodePermissionDenied, reason: reasonSSOProof}
 )
 
 // isClosed reports whether a policy lets in only those who were asked to come.
@@ -186,12 +186,12 @@ func isClosed(p parley.Policy) bool {
 	return p.Auth == parley.AuthRequired && p.Registration == parley.RegistrationInvite
 }
 
-// setCompanyLoginCmd replaces the provider, or turns company login off.
-type setCompanyLoginCmd struct{ parley.SetCompanyLogin }
+// setSSOCmd replaces the provider, or turns single sign-on off.
+type setSSOCmd struct{ parley.SetSSO }
 
-func (c *setCompanyLoginCmd) turnsOff() bool { return c.Provider == parley.CompanyProvider{} }
+func (c *setSSOCmd) turnsOff() bool { return c.Provider == parley.SSOProvider{} }
 
-func (c *setCompanyLoginCmd) check(actor) reply {
+func (c *setSSOCmd) check(actor) reply {
 	p := c.Provider
 	isMalformed := func(text string) bool {
 		return len(text) > parley.MaxProviderText || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl)
@@ -203,48 +203,48 @@ func (c *setCompanyLoginCmd) check(actor) reply {
 	return reply{}
 }
 
-func (c *setCompanyLoginCmd) apply(st *state, from origin) reply {
-	s := st.company.settings
+func (c *setSSOCmd) apply(st *state, from origin) reply {
+	s := st.sso.settings
 	switch {
 	case c.turnsOff():
 		s = turnedOff(s)
 	case !isClosed(st.policy):
-		return refusedCompanyPolicy
+		return refusedSSOPolicy
 	default:
 		s.Provider, s.Setup = c.Provider, from.pos
 	}
-	st.putCompanySettings(s)
+	st.putSSOSettings(s)
 	return reply{}
 }
 
-func checkPerson(p parley.CompanyPerson) reply {
+func checkPerson(p parley.SSOPerson) reply {
 	if p.Subject == "" || len(p.Subject) > parley.MaxSubject || len(p.Address) > parley.MaxAddress {
-		return refusedCompanyProof
+		return refusedSSOProof
 	}
 	return reply{}
 }
 
 // admitPerson refuses the word of a provider that has been turned off or replaced since it was given.
-func (st *state) admitPerson(p parley.CompanyPerson) reply {
-	switch s := st.company.settings; {
+func (st *state) admitPerson(p parley.SSOPerson) reply {
+	switch s := st.sso.settings; {
 	case !s.On():
-		return reply{code: parley.CodePermissionDenied, reason: reasonCompanyOff}
+		return reply{code: parley.CodePermissionDenied, reason: reasonSSOOff}
 	case s.Setup != p.Setup:
-		return refusedCompanyProof
+		return refusedSSOProof
 	}
 	return reply{}
 }
 
 // linkPerson links a user to a person, or updates the address in their link. A person without a verified
 // address keeps the previous one.
-func (st *state) linkPerson(user string, p parley.CompanyPerson, pos uint64) {
-	l := st.company.links[user]
+func (st *state) linkPerson(user string, p parley.SSOPerson, pos uint64) {
+	l := st.sso.identities[user]
 	l.address = cmp.Or(p.Address, l.address)
-	if who := st.company.identify(p); l.person != who {
+	if who := st.sso.identify(p); l.person != who {
 		l.person, l.pos, l.created = who, pos, st.now
 		st.tellProfileChanged(user)
 	}
-	st.putCompanyLink(user, l)
+	st.putSSOIdentity(user, l)
 	if st.login(user) == nil {
 		st.changePassword(user, parley.NoPassword, pos)
 	}
@@ -253,7 +253,7 @@ func (st *state) linkPerson(user string, p parley.CompanyPerson, pos uint64) {
 // announceLink tells a user who else can log in. A link outlasts a new password, so the thief of a password
 // could otherwise keep the account unnoticed. verb is "is now" or "stays".
 func (st *state) announceLink(user, verb, address string) {
-	st.postNotice(notice{to: user, text: "Your account " + verb + " linked to the company login of " +
+	st.postNotice(notice{to: user, text: "Your account " + verb + " linked to single sign-on of " +
 		cmp.Or(address, "a person without a verified address") + ". If that is not you, tell an administrator."})
 }
 
@@ -274,13 +274,13 @@ func (c *vouchCmd) apply(st *state, from origin) reply {
 	if rep := st.admitPerson(c.Person); rep.refused() {
 		return rep
 	}
-	user := st.company.userOf(c.Person)
+	user := st.sso.userOf(c.Person)
 	switch {
 	case user == "":
 		return c.createUser(st, from.pos)
 	case st.disabled[user]:
 		return reply{code: parley.CodeUnauthenticated, reason: reasonUserDisabled}
-	case !st.company.isLinked(user):
+	case !st.sso.isLinked(user):
 		st.announceLink(user, "is now", c.Person.Address)
 	}
 	st.linkPerson(user, c.Person, from.pos)
@@ -290,7 +290,7 @@ func (c *vouchCmd) apply(st *state, from origin) reply {
 // createUser creates the user of a person. The provider's word replaces an invitation.
 func (c *vouchCmd) createUser(st *state, pos uint64) reply {
 	if c.NewUser == "" {
-		return reply{code: parley.CodePermissionDenied, reason: reasonCompanyName}
+		return reply{code: parley.CodePermissionDenied, reason: reasonSSOName}
 	}
 	if rep := st.admitName(c.NewUser, actor{}); rep.refused() {
 		return rep
@@ -300,22 +300,22 @@ func (c *vouchCmd) createUser(st *state, pos uint64) reply {
 	return reply{}
 }
 
-// storeCompanyLinkCmd links the user who issues it to a person.
-type storeCompanyLinkCmd struct{ parley.StoreCompanyLink }
+// storeSSOIdentityCmd links the user who issues it to a person.
+type storeSSOIdentityCmd struct{ parley.StoreSSOIdentity }
 
-func (c *storeCompanyLinkCmd) check(actor) reply {
+func (c *storeSSOIdentityCmd) check(actor) reply {
 	return cmp.Or(checkPerson(c.Person), foldUserName(&c.User))
 }
 
-func (c *storeCompanyLinkCmd) apply(st *state, from origin) reply {
+func (c *storeSSOIdentityCmd) apply(st *state, from origin) reply {
 	if rep := st.admitPerson(c.Person); rep.refused() {
 		return rep
 	}
-	switch owner := st.company.byPerson[st.company.identify(c.Person)]; {
+	switch owner := st.sso.byPerson[st.sso.identify(c.Person)]; {
 	case owner == c.User:
 	case owner != "":
 		return reply{code: parley.CodePermissionDenied, reason: reasonPersonLinked}
-	case st.company.isLinked(c.User): // or who is about to leave could switch to the login of a colleague
+	case st.sso.isLinked(c.User): // or who is about to leave could switch to the login of a colleague
 		return reply{code: parley.CodePermissionDenied, reason: reasonUserLinked}
 	default:
 		st.announceLink(c.User, "is now", c.Person.Address)
@@ -324,46 +324,46 @@ func (c *storeCompanyLinkCmd) apply(st *state, from origin) reply {
 	return reply{}
 }
 
-// setCompanyAddressCmd reserves a user for an address, or changes the address in the user's link.
-type setCompanyAddressCmd struct{ parley.SetCompanyAddress }
+// setSSOAddressCmd reserves a user for an address, or changes the address in the user's link.
+type setSSOAddressCmd struct{ parley.SetSSOAddress }
 
-func (c *setCompanyAddressCmd) check(actor) reply {
+func (c *setSSOAddressCmd) check(actor) reply {
 	address, ok := parley.FoldAddress(c.Address)
 	if !ok {
-		return reply{code: parley.CodeBadRequest, reason: reasonCompanyAddress}
+		return reply{code: parley.CodeBadRequest, reason: reasonSSOAddress}
 	}
 	c.Address = address
 	return foldUserName(&c.User)
 }
 
-func (c *setCompanyAddressCmd) apply(st *state, _ origin) reply {
+func (c *setSSOAddressCmd) apply(st *state, _ origin) reply {
 	if st.directory.get(c.User) == nil {
 		return reply{code: parley.CodeNoSuchUser}
 	}
-	for user, l := range st.company.links { // map order is safe here: any match has the same outcome
+	for user, l := range st.sso.identities { // map order is safe here: any match has the same outcome
 		if l.address == c.Address && user != c.User {
 			return reply{code: parley.CodePermissionDenied, reason: reasonAddressLinked}
 		}
 	}
-	var l companyLink
-	if st.company.isLinked(c.User) {
-		l = st.company.links[c.User]
+	var l ssoIdentity
+	if st.sso.isLinked(c.User) {
+		l = st.sso.identities[c.User]
 	}
 	l.address = c.Address
-	st.putCompanyLink(c.User, l)
+	st.putSSOIdentity(c.User, l)
 	return reply{}
 }
 
-// unlinkCompanyLoginCmd deletes a user's link.
-type unlinkCompanyLoginCmd struct{ parley.UnlinkCompanyLogin }
+// unlinkSSOIdentityCmd deletes a user's link.
+type unlinkSSOIdentityCmd struct{ parley.UnlinkSSOIdentity }
 
-func (c *unlinkCompanyLoginCmd) check(actor) reply { return foldUserName(&c.User) }
+func (c *unlinkSSOIdentityCmd) check(actor) reply { return foldUserName(&c.User) }
 
-func (c *unlinkCompanyLoginCmd) apply(st *state, _ origin) reply {
+func (c *unlinkSSOIdentityCmd) apply(st *state, _ origin) reply {
 	if st.directory.get(c.User) == nil {
 		return reply{code: parley.CodeNoSuchUser}
 	}
-	if !st.dropCompanyLink(c.User) {
+	if !st.dropSSOIdentity(c.User) {
 		return reply{code: parley.CodeBadRequest, reason: reasonNotLinked}
 	}
 	st.tellProfileChanged(c.User)
@@ -376,29 +376,29 @@ type recordSyncCmd struct{ parley.RecordSync }
 func (c *recordSyncCmd) check(actor) reply { return reply{} }
 
 func (c *recordSyncCmd) apply(st *state, _ origin) reply {
-	s := st.company.settings
+	s := st.sso.settings
 	s.Synced = timeOf(st.now)
-	st.putCompanySettings(s)
+	st.putSSOSettings(s)
 	return reply{}
 }
 
-// CompanySettings returns the settings of company login. They have the client's secret, so they must
+// SSOSettings returns the settings of single sign-on. They have the client's secret, so they must
 // never be sent to a client.
-func (f *FSM) CompanySettings() parley.CompanySettings {
+func (f *FSM) SSOSettings() parley.SSOSettings {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	return f.st.company.settings
+	return f.st.sso.settings
 }
 
-// CompanyUser returns the display name of the user that a [parley.Vouch] for this person would find, or "".
-func (f *FSM) CompanyUser(p parley.CompanyPerson) string {
+// SSOUser returns the display name of the user that a [parley.Vouch] for this person would find, or "".
+func (f *FSM) SSOUser(p parley.SSOPerson) string {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	return f.st.displayName("", f.st.company.userOf(p))
+	return f.st.displayName("", f.st.sso.userOf(p))
 }
 
-// CompanyLink describes a user who is linked to a person, or reserved for an address.
-type CompanyLink struct {
+// SSOIdentity describes a user who is linked to a person, or reserved for an address.
+type SSOIdentity struct {
 	User     string    // the display name
 	Subject  string    // the person's "sub"; "" if the user is only reserved
 	Address  string    // from [parley.FoldAddress]; "" if there is none
@@ -406,14 +406,14 @@ type CompanyLink struct {
 	Disabled bool
 }
 
-// CompanyLinks returns all links, sorted by user without regard to case.
-func (f *FSM) CompanyLinks() []CompanyLink {
+// SSOIdentities returns all links, sorted by user without regard to case.
+func (f *FSM) SSOIdentities() []SSOIdentity {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	var all []CompanyLink
-	for _, user := range slices.Sorted(maps.Keys(f.st.company.links)) {
-		l := f.st.company.links[user]
-		all = append(all, CompanyLink{
+	var all []SSOIdentity
+	for _, user := range slices.Sorted(maps.Keys(f.st.sso.identities)) {
+		l := f.st.sso.identities[user]
+		all = append(all, SSOIdentity{
 			User: f.st.displayName(user, user), Subject: l.person.subject, Address: l.address,
 			Created: timeOf(l.created), Disabled: f.st.disabled[user],
 		})

@@ -19,22 +19,22 @@ func (l *testLog) must(as *parley.Actor, c parley.Command) {
 	}
 }
 
-// newCompanyLog returns a log with company login, and with the linked user ann.
-func newCompanyLog(t *testing.T, cfg Config) (l *testLog, root, ann *parley.Actor) {
+// newSSOLog returns a log with single sign-on, and with the linked user ann.
+func newSSOLog(t *testing.T, cfg Config) (l *testLog, root, ann *parley.Actor) {
 	l, root = newTestLog(t, start(t, cfg)), &parley.Actor{Root: true}
 	l.must(root, parley.SetPolicy{Change: parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite, PushHosts: "ntfy.example.org"}.AsChange()})
-	l.must(root, parley.SetCompanyLogin{Provider: parley.CompanyProvider{Name: "Acme", Issuer: "https://id", ClientID: "c", ClientSecret: clientSecret}})
-	person := parley.CompanyPerson{Setup: l.f.CompanySettings().Setup, Subject: "1", Address: "ann@example.org"}
+	l.must(root, parley.SetSSO{Provider: parley.SSOProvider{Name: "Acme", Issuer: "https://id", ClientID: "c", ClientSecret: clientSecret}})
+	person := parley.SSOPerson{Setup: l.f.SSOSettings().Setup, Subject: "1", Address: "ann@example.org"}
 	l.must(nil, parley.Vouch{Person: person, NewUser: "Ann"})
 	a, _ := l.f.Account("ann")
-	return l, root, &parley.Actor{User: "ann", Incarnation: a.Incarnation, Credential: a.CompanyCredential}
+	return l, root, &parley.Actor{User: "ann", Incarnation: a.Incarnation, Credential: a.SSOCredential}
 }
 
-func TestCompanyLoginIsInCheckpointsButItsSecretNotInBackups(t *testing.T) {
+func TestSSOLoginIsInCheckpointsButItsSecretNotInBackups(t *testing.T) {
 	dir := t.TempDir()
-	l, root, _ := newCompanyLog(t, Config{Dir: dir})
+	l, root, _ := newSSOLog(t, Config{Dir: dir})
 	l.must(root, parley.StoreUser{Name: "bob", Verifier: "v"})
-	l.must(root, parley.SetCompanyAddress{User: "bob", Address: "bob@example.org"})
+	l.must(root, parley.SetSSOAddress{User: "bob", Address: "bob@example.org"})
 	l.must(root, parley.RecordSync{})
 	set, backup := backUp(l, nil)
 	if bytes.Contains(backup, []byte(clientSecret)) || !bytes.Contains(backup, []byte("ann@example.org")) {
@@ -43,19 +43,19 @@ func TestCompanyLoginIsInCheckpointsButItsSecretNotInBackups(t *testing.T) {
 	if _, err := set.Verify(func(parley.Message) {}); err != nil {
 		t.Error(err)
 	}
-	want := l.f.st.company
+	want := l.f.st.sso
 	if err := l.f.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if got := start(t, Config{Dir: dir}).st.company; !reflect.DeepEqual(got, want) {
+	if got := start(t, Config{Dir: dir}).st.sso; !reflect.DeepEqual(got, want) {
 		t.Errorf("after a restart: %+v, want %+v", got, want)
 	}
 }
 
 // A node that lags still accepts the ticket, so the state machine must refuse its commands.
-func TestCompanyCredentialEndsInTheLog(t *testing.T) {
-	for _, end := range []parley.Command{parley.SetCompanyLogin{}, parley.UnlinkCompanyLogin{User: "ann"}, parley.RevokeSince{Since: epoch.Add(time.Hour)}} {
-		l, root, ann := newCompanyLog(t, Config{})
+func TestSSOCredentialEndsInTheLog(t *testing.T) {
+	for _, end := range []parley.Command{parley.SetSSO{}, parley.UnlinkSSOIdentity{User: "ann"}, parley.RevokeSince{Since: epoch.Add(time.Hour)}} {
+		l, root, ann := newSSOLog(t, Config{})
 		l.must(ann, parley.AddToken{User: "ann", Token: parley.Token{Hash: parley.Hash{1}}})
 		l.must(root, end)
 		r := l.do(parley.Request{As: ann, Command: parley.AddToken{User: "ann", Token: parley.Token{Hash: parley.Hash{2}}}})[0]
@@ -68,7 +68,7 @@ func TestCompanyCredentialEndsInTheLog(t *testing.T) {
 // The logins may be in the checkpoint, in memory, or in both.
 func TestRevokeSinceEndsWhatItLists(t *testing.T) {
 	for checkpointAt := range 3 {
-		l, root, ann := newCompanyLog(t, Config{})
+		l, root, ann := newSSOLog(t, Config{})
 		l.must(ann, parley.CreateRoom{Name: "#ops", By: "ann"})
 		var since time.Time
 		for round, id := range []string{"old", "new"} {

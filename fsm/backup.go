@@ -141,12 +141,12 @@ func writeBackup(out io.Writer, path string, tx *bbolt.Tx, since BackupSummary, 
 		if b.seed == bucketRecords.seed && string(key) == keyCertificates {
 			return nil // its private keys would let the reader pose as the running cluster
 		}
-		if b.seed == bucketRecords.seed && string(key) == keyCompany {
+		if b.seed == bucketRecords.seed && string(key) == keySSO {
 			if err := meta.value(b, key, value); err != nil {
 				return err
 			}
 			// With the client's secret, the reader could pose as the cluster to the provider.
-			value = b.seal(key, appendCompanySettings(make([]byte, checksumLen), turnedOff(meta.company.settings)))
+			value = b.seal(key, appendSSOSettings(make([]byte, checksumLen), turnedOff(meta.sso.settings)))
 		}
 		if b.seed == bucketMeta.seed && bytes.Equal(key, keyJoin) {
 			value = b.seal(key, meta.joinMeta.append(make([]byte, checksumLen)))

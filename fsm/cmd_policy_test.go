@@ -6,9 +6,9 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 )
 
-// Company login needs a closed cluster, which the resulting policy must be checked for, and not the change.
+// Single sign-on needs a closed cluster, which the resulting policy must be checked for, and not the change.
 func TestSetPolicyKeepsTheOtherSettings(t *testing.T) {
-	l, root, _ := newCompanyLog(t, Config{Dir: t.TempDir()})
+	l, root, _ := newSSOLog(t, Config{Dir: t.TempDir()})
 	want := l.f.Policy()
 	want.Tokens, want.PushHosts = 5, ""
 	l.must(root, parley.SetPolicy{Change: parley.PolicyChange{Tokens: &want.Tokens}})

@@ -65,11 +65,11 @@ var commandTable = indexCommands(map[opKind]command{
 	53: new(addResetCmd),
 	54: new(beginResetCmd),
 	55: new(finishResetCmd),
-	70: new(setCompanyLoginCmd),
+	70: new(setSSOCmd),
 	71: new(vouchCmd),
-	72: new(storeCompanyLinkCmd),
-	73: new(setCompanyAddressCmd),
-	74: new(unlinkCompanyLoginCmd),
+	72: new(storeSSOIdentityCmd),
+	73: new(setSSOAddressCmd),
+	74: new(unlinkSSOIdentityCmd),
 	75: new(recordSyncCmd),
 	76: new(revokeSinceCmd),
 
@@ -147,7 +147,7 @@ func checkRequest(request parley.Command, as actor) (command, reply) {
 		request = parley.StoreUser{Name: c.Name}
 	}
 	row := commandTable.byRequest[reflect.TypeOf(request)]
-	if row == nil { // SetPassword, ResetPassword and LinkCompanyLogin have no rows, because they hold secrets
+	if row == nil { // SetPassword, ResetPassword and LinkSSOIdentity have no rows, because they hold secrets
 		return nil, reply{code: parley.CodeUnsupported}
 	}
 	c := row.newCommand().(clientCommand)

@@ -18,7 +18,7 @@ func TestEveryRequestHasARow(t *testing.T) {
 	for number := range 256 {
 		spec, ok := parley.SpecByNumber(uint8(number))
 		switch spec.Command.(type) {
-		case parley.Send, parley.CreateUser, parley.SetPassword, parley.ResetPassword, parley.LinkCompanyLogin, parley.Refuse:
+		case parley.Send, parley.CreateUser, parley.SetPassword, parley.ResetPassword, parley.LinkSSOIdentity, parley.Refuse:
 			continue
 		}
 		if ok && commandTable.byRequest[reflect.TypeOf(spec.Command)] == nil {

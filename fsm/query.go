@@ -72,8 +72,8 @@ func (f *FSM) Get(q parley.Query) (parley.Result, error) {
 	case parley.GetPolicy:
 		policy := f.Policy()
 		r.Policy, r.MaxBody = &policy, f.Limits().BodyBytes
-		if s := f.CompanySettings(); s.On() {
-			r.CompanyLogin = s.Provider.Name
+		if s := f.SSOSettings(); s.On() {
+			r.SSOLogin = s.Provider.Name
 		}
 	case parley.Users:
 		r = f.listUsers(q)

@@ -29,10 +29,10 @@ func (v *verifier) keyedRecord(key, payload string) bool {
 		return v.inviteRecord(key, payload)
 	case strings.HasPrefix(key, prefixReset):
 		return v.resetRecord(key, payload)
-	case strings.HasPrefix(key, prefixCompanyLink):
-		return v.companyLinkRecord(key, payload)
-	case key == keyCompany:
-		return v.companyRecord(payload)
+	case strings.HasPrefix(key, prefixSSOIdentity):
+		return v.ssoIdentityRecord(key, payload)
+	case key == keySSO:
+		return v.ssoRecord(payload)
 	case key == keyCertificates:
 		return v.certificatesRecord(payload)
 	case strings.HasPrefix(key, keyNotifications):

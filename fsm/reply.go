@@ -159,18 +159,18 @@ const (
 	reasonNoOnCallUser reason = 241
 	reasonNoIssuer     reason = 242
 
-	// Company login.
-	reasonCompanyPolicy  reason = 176
-	reasonProvider       reason = 177
-	reasonCompanyOff     reason = 178
-	reasonCompanyProof   reason = 179
-	reasonCompanyName    reason = 180
-	reasonUserDisabled   reason = 181
-	reasonPersonLinked   reason = 182
-	reasonUserLinked     reason = 183
-	reasonAddressLinked  reason = 184
-	reasonCompanyAddress reason = 185
-	reasonNotLinked      reason = 186
+	// Single sign-on.
+	reasonSSOPolicy     reason = 176
+	reasonProvider      reason = 177
+	reasonSSOOff        reason = 178
+	reasonSSOProof      reason = 179
+	reasonSSOName       reason = 180
+	reasonUserDisabled  reason = 181
+	reasonPersonLinked  reason = 182
+	reasonUserLinked    reason = 183
+	reasonAddressLinked reason = 184
+	reasonSSOAddress    reason = 185
+	reasonNotLinked     reason = 186
 
 	// A gateway has refused the command before it reached the log; see [parley.Refuse].
 	reasonCreationRate    reason = 150
@@ -229,23 +229,23 @@ var reasons = map[reason]reasonInfo{
 	reasonNameScripts:  {parley.ReasonNameMixesScripts, name.ErrScripts.Error()},
 	reasonNameReserved: {parley.ReasonNameReserved, name.ErrReserved.Error()},
 
-	reasonCompanyPolicy: {parley.ReasonBadPolicy,
-		"company login works only with 'parley admin policy auth required' and 'parley admin policy registration invite': " +
+	reasonSSOPolicy: {parley.ReasonBadPolicy,
+		"single sign-on works only with 'parley admin policy auth required' and 'parley admin policy registration invite': " +
 			"otherwise anybody could take a colleague's name, or come back after leaving"},
 	reasonProvider: {parley.ReasonBadPolicy,
-		fmt.Sprintf("company login needs a name, an issuer and a client ID, and each setting must be one line of at most %d bytes", parley.MaxProviderText)},
-	reasonCompanyOff:   {parley.ReasonCompanyLoginOff, parley.CompanyLoginOff.Detail},
-	reasonCompanyProof: {parley.ReasonBadCompanyProof, parley.BadCompanyProof.Detail},
-	reasonCompanyName:  {parley.ReasonCompanyNameNeeded, "this company login has no user yet: choose a name, or link your existing user"},
+		fmt.Sprintf("single sign-on needs a name, an issuer and a client ID, and each setting must be one line of at most %d bytes", parley.MaxProviderText)},
+	reasonSSOOff:       {parley.ReasonSSOOff, parley.SSOOff.Detail},
+	reasonSSOProof:     {parley.ReasonBadSSOProof, parley.BadSSOProof.Detail},
+	reasonSSOName:      {parley.ReasonSSONameNeeded, "this SSO login has no user yet: choose a name, or link your existing user"},
 	reasonUserDisabled: {parley.ReasonUserDisabled, parley.UserDisabled.Detail},
 	reasonPersonLinked: {parley.ReasonAlreadyLinked,
-		"this company login belongs to another user: root on a node can end that with 'parley admin unlink'"},
+		"this SSO login belongs to another user: root on a node can end that with 'parley admin unlink'"},
 	reasonUserLinked: {parley.ReasonAlreadyLinked,
-		"this user belongs to another company login: root on a node can end that with 'parley admin unlink'"},
+		"this user belongs to another SSO login: root on a node can end that with 'parley admin unlink'"},
 	reasonAddressLinked: {parley.ReasonAlreadyLinked, "another user has this address: 'parley admin users' shows who"},
-	reasonCompanyAddress: {parley.ReasonBadAddress,
+	reasonSSOAddress: {parley.ReasonBadAddress,
 		fmt.Sprintf("this is no email address, such as ann@example.org, of at most %d bytes", parley.MaxAddress)},
-	reasonNotLinked: {parley.ReasonNotLinked, "the user has no link to company login"},
+	reasonNotLinked: {parley.ReasonNotLinked, "the user has no link to single sign-on"},
 
 	reasonPushHosts: {parley.ReasonBadPolicy,
 		fmt.Sprintf("push hosts must be like browsers, ntfy.example.org, 10.0.0.5:8080 or *.example.org, in lower case, and have at most %d bytes", parley.MaxPushHosts)},

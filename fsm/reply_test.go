@@ -59,7 +59,7 @@ func TestReasonNamesAreDistinct(t *testing.T) {
 		parley.ReasonTooManyLinks:          {reasonOwnInvites, reasonOwnResets},
 		parley.ReasonBadLinkLimits:         {reasonInviteLimits, reasonResetLifetime},
 		parley.ReasonUrgentNeedsLogin:      {reasonUrgentLogin, reasonConfirmLogin},
-		parley.ReasonBadPolicy:             {reasonPolicy, reasonPushHosts, reasonFilePolicy, reasonCompanyPolicy, reasonProvider},
+		parley.ReasonBadPolicy:             {reasonPolicy, reasonPushHosts, reasonFilePolicy, reasonSSOPolicy, reasonProvider},
 		parley.ReasonAlreadyLinked:         {reasonPersonLinked, reasonUserLinked, reasonAddressLinked},
 		parley.ReasonTooManyUsers:          {reasonUsers, reasonUsersEarly},
 		parley.ReasonTooManyUninvitedUsers: {reasonUninvited, reasonUninvitedEarly},

@@ -58,7 +58,7 @@ type state struct {
 	disabled       map[string]bool // the users whose logins are disabled, for queries, which cannot use logins
 	administrators map[string]bool // likewise, the users who have that role
 	links
-	company company
+	sso sso
 
 	// These are lost in a restart, and no command depends on them.
 	recent        recentEvents // for watches
@@ -116,7 +116,7 @@ func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *stat
 
 		administrators: c.administrators,
 		links:          c.links,
-		company:        c.company,
+		sso:            c.sso,
 	}
 	version.Store(c.version)
 	st.older.raftMeta = c.raftMeta

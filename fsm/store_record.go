@@ -33,13 +33,13 @@ var (
 var buckets = []bucket{bucketRecords, bucketMail, bucketMeta, bucketNodes, bucketSessions, bucketMailboxes}
 
 // The one-byte key prefixes in bucketRecords. keyNotifications is one more, and keyCertificates
-// and keyCompany are whole keys.
+// and keySSO are whole keys.
 const (
 	prefixAlert       = "a"
 	prefixDetached    = "d"
 	prefixFile        = "f"
 	prefixInvite      = "i"
-	prefixCompanyLink = "l"
+	prefixSSOIdentity = "l"
 	prefixMember      = "m"
 	prefixProfile     = "p"
 	prefixRoom        = "r"

@@ -43,7 +43,7 @@ type contents struct {
 
 	administrators map[string]bool
 	links
-	company company
+	sso sso
 }
 
 func newContents() contents {
@@ -64,7 +64,7 @@ func newContents() contents {
 
 		administrators: make(map[string]bool),
 		links:          newLinks(),
-		company:        newCompany(),
+		sso:            newSSO(),
 	}
 }
 

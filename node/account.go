@@ -47,24 +47,24 @@ func (n *Node) Account(name string) (parley.Account, error) { return n.fsm.Accou
 // Administrators returns the display names of all administrators, sorted without regard to case.
 func (n *Node) Administrators() []string { return n.fsm.Administrators() }
 
-// CompanySettings returns the settings of company login, which have the client's secret.
-func (n *Node) CompanySettings() parley.CompanySettings { return n.fsm.CompanySettings() }
+// SSOSettings returns the settings of single sign-on, which have the client's secret.
+func (n *Node) SSOSettings() parley.SSOSettings { return n.fsm.SSOSettings() }
 
-// CompanyUser returns the display name of a person's user, or "" if there is none.
-func (n *Node) CompanyUser(p parley.CompanyPerson) string { return n.fsm.CompanyUser(p) }
+// SSOUser returns the display name of a person's user, or "" if there is none.
+func (n *Node) SSOUser(p parley.SSOPerson) string { return n.fsm.SSOUser(p) }
 
-// CompanyLinks returns the users who are linked to a person, or reserved for an address.
-func (n *Node) CompanyLinks() []fsm.CompanyLink { return n.fsm.CompanyLinks() }
+// SSOIdentities returns the users who are linked to a person, or reserved for an address.
+func (n *Node) SSOIdentities() []fsm.SSOIdentity { return n.fsm.SSOIdentities() }
 
 // CredentialsSince returns what a [parley.RevokeSince] would end now.
 func (n *Node) CredentialsSince(since time.Time) ([]fsm.NewCredentials, error) {
 	return n.fsm.CredentialsSince(since)
 }
 
-// SyncStatus returns the age of the last list of all who work at the company. It returns nil if company login is
+// SyncStatus returns the age of the last list of all who work at the company. It returns nil if single sign-on is
 // off, and there has never been a list.
 func (n *Node) SyncStatus() *parley.SyncStatus {
-	switch s := n.fsm.CompanySettings(); {
+	switch s := n.fsm.SSOSettings(); {
 	case !s.Synced.IsZero():
 		return &parley.SyncStatus{Time: s.Synced, AgeSeconds: int64(max(0, n.ExpiryTime().Sub(s.Synced).Seconds()))}
 	case s.On():

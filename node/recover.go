@@ -33,7 +33,7 @@ type RecoverConfig struct {
 type RecoveredData struct {
 	Newest time.Time    // of the newest entry
 	Lost   files.Amount // the attachments that are missing
-	Issuer string       // of company login, even if that is off; "" if it was never set
+	Issuer string       // of single sign-on, even if that is off; "" if it was never set
 }
 
 // Recover makes a node the only member of a new generation of its cluster. It applies the whole log,
@@ -107,7 +107,7 @@ func (cfg *RecoverConfig) writeGeneration(next, d *store.Dir) (err error) {
 		return err
 	}
 	if cfg.Confirm != nil {
-		data := RecoveredData{Newest: f.Now(), Lost: found.Lost, Issuer: f.CompanySettings().Provider.Issuer}
+		data := RecoveredData{Newest: f.Now(), Lost: found.Lost, Issuer: f.SSOSettings().Provider.Issuer}
 		if err := cfg.Confirm(data); err != nil {
 			return err
 		}

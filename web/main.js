@@ -28,10 +28,10 @@ import { initAbout, showAbout } from './ui/about.js';
 import { initAccount } from './ui/account.js';
 import { initAdministration } from './ui/administration.js';
 import { initAlarm } from './ui/alarm.js';
-import { completeCompanyLogin, isBackFromProvider } from './ui/company.js';
+import { completeSSOLogin, isBackFromProvider } from './ui/sso.js';
 import { focusComposer, initComposer, showComposer, showHint } from './ui/composer.js';
 import { $ } from './ui/dom.js';
-import { initEnter, noteCompanyProblem, showEnter } from './ui/enter.js';
+import { initEnter, noteSSOProblem, showEnter } from './ui/enter.js';
 import { initFiles } from './ui/files.js';
 import { initList, showInList } from './ui/list.js';
 import { initLog, showArrival, showLog } from './ui/log.js';
@@ -80,7 +80,7 @@ async function main() {
 
   const wasLoggedIn = Boolean(login.authorization);
   checkCluster();
-  if (isBackFromProvider()) noteCompanyProblem(await completeCompanyLogin());
+  if (isBackFromProvider()) noteSSOProblem(await completeSSOLogin());
   navigated.listen(showAddress);
   if (!login.authorization || followedLink().reset) showAddress();
   else if (wasLoggedIn) startChat(false);

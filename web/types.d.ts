@@ -135,8 +135,8 @@ interface Account {
   administrator?: boolean;
   disabled?: boolean;
   hasPassword?: boolean;
-  companyLinked?: boolean;
-  companyAddress?: string;
+  ssoLinked?: boolean;
+  ssoAddress?: string;
   devices?: number;
   hasWorkingDevice?: boolean;
   resetExpires?: string;

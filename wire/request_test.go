@@ -82,7 +82,7 @@ func TestLongestResultsFitIntoAFrame(t *testing.T) {
 		"invites": {Invites: slices.Repeat([]parley.Invite{{ID: 1 << 63, Uses: 1 << 20, Expires: now, Creator: name}}, 256)},
 		"accounts": {Accounts: slices.Repeat([]parley.AccountStatus{{
 			Name: name, Disabled: true, HasPassword: true, Tokens: 1000, Devices: 10, HasWorkingDevice: true, ResetExpires: now,
-			CompanyLinked: true, CompanyAddress: strings.Repeat("a", parley.MaxAddress),
+			SSOLinked: true, SSOAddress: strings.Repeat("a", parley.MaxAddress),
 		}}, 256)},
 		"tokens":    {Tokens: slices.Repeat([]parley.Token{{Label: name, Expires: now}}, 800)},
 		"webhooks":  {Tokens: slices.Repeat([]parley.Token{{Room: name, Label: name, Creator: name, Expires: now}}, 256)},

@@ -106,8 +106,8 @@ type AccountStatus struct {
 	// HasWorkingDevice is set if the policy allows one of the devices, and it is not known to fail.
 	HasWorkingDevice bool      `cbor:",omitzero"`
 	ResetExpires     time.Time `cbor:",omitzero"` // when the user's reset link expires; zero if there is none
-	CompanyLinked    bool      `cbor:",omitzero"` // as in Account
-	CompanyAddress   string    `cbor:",omitzero"` // as in Account
+	SSOLinked        bool      `cbor:",omitzero"` // as in Account
+	SSOAddress       string    `cbor:",omitzero"` // as in Account
 }
 
 func (SetAdministrator) command()  {}

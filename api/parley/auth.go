@@ -89,7 +89,7 @@ type Actor struct {
 	User        string // the display name
 	Incarnation Incarnation
 	// Credential identifies the password or token that was used to log in, so that the cluster can
-	// tell when it is no longer valid. It is [Account.Changed], [Account.CompanyCredential] or the [TokenID].
+	// tell when it is no longer valid. It is [Account.Changed], [Account.SSOCredential] or the [TokenID].
 	Credential uint64
 	// ByToken says that Credential is a [TokenID]. Clients choose those, so one can equal any other credential.
 	ByToken bool
@@ -266,12 +266,12 @@ type Account struct {
 	Administrator bool  // see SetAdministrator
 	Reset         Reset // the link that sets a new password; zero if there is none
 
-	CompanyLinked  bool   // the user is linked to a person at the current issuer
-	CompanySubject string // that person's "sub"
-	CompanyAddress string // the address by which the company knows the user, also if it is only reserved
-	// CompanyCredential identifies the user's company logins, and changes when they end. It is 0 if
-	// company login is off, or the user is not linked.
-	CompanyCredential uint64
+	SSOLinked  bool   // the user is linked to a person at the current issuer
+	SSOSubject string // that person's "sub"
+	SSOAddress string // the address by which the company knows the user, also if it is only reserved
+	// SSOCredential identifies the user's SSO logins, and changes when they end. It is 0 if
+	// single sign-on is off, or the user is not linked.
+	SSOCredential uint64
 }
 
 // HasPassword reports whether some password opens the account.
@@ -281,7 +281,7 @@ func (a *Account) HasPassword() bool { return a.Verifier != "" && a.Verifier != 
 // valid.
 //
 // Root may leave Current empty. So may any client if the user has no
-// password yet and the policy is [AuthOpen], and a login with a [CompanyTicket] if its user has none.
+// password yet and the policy is [AuthOpen], and a login with a [SSOTicket] if its user has none.
 //
 // Result: [CodeOK], [CodeUnauthenticated] if Current is wrong, [CodeBadPassword],
 // [CodePermissionDenied], [CodeNoSuchUser].
@@ -290,7 +290,7 @@ type SetPassword struct {
 	Current, New Secret
 }
 
-// AddToken registers a token from [Token.Issue]. It needs a login with a password or a [CompanyTicket], or
+// AddToken registers a token from [Token.Issue]. It needs a login with a password or a [SSOTicket], or
 // root. For a webhook, a login with a token of [ScopeFull] is enough, too. The creator of
 // a webhook must be allowed to post in its room.
 //
@@ -386,7 +386,7 @@ type Refuse struct {
 
 // GetPolicy asks for the policy of the cluster.
 //
-// Result: [CodeOK] with Policy, MaxBody and CompanyLogin.
+// Result: [CodeOK] with Policy, MaxBody and SSOLogin.
 type GetPolicy struct{}
 
 // Tokens asks for the tokens of a user.

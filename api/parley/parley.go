@@ -46,7 +46,7 @@
 // # Where things are
 //
 // auth.go has logins, passwords, tokens and invitations; administrator.go has that role and reset links;
-// company.go has company login; room.go has rooms, history and
+// sso.go has single sign-on; room.go has rooms, history and
 // search; attributes.go has replies, mentions and edits; urgent.go has the reports of
 // urgent messages; file.go has uploads; event.go has the changes that a watch reports; device.go has the
 // settings for push notifications; and stale.go has reading without a majority.
@@ -356,8 +356,8 @@ type Result struct {
 	Accounts []AccountStatus // Accounts
 	Expires  time.Time       // AddInvite, AddReset: in the cluster's time; zero: never
 
-	CompanyLogin string      // GetPolicy: the name of the provider; "" while company login is off
-	Sync         *SyncStatus // Status: nil if company login is off, and there has never been a list
+	SSOLogin string      // GetPolicy: the name of the provider; "" while single sign-on is off
+	Sync     *SyncStatus // Status: nil if single sign-on is off, and there has never been a list
 
 	// AsOf carries the time of a stale answer in the framed protocol. Callers use [StaleReads].
 	AsOf *time.Time

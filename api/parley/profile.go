@@ -13,8 +13,8 @@ type Profile struct {
 	Devices []DeviceStatus
 	// Administrator is set if the user has that role; see [SetAdministrator].
 	Administrator bool `cbor:",omitzero"`
-	// CompanyLinked is set if the user is linked to a person at the company's provider.
-	CompanyLinked bool `cbor:",omitzero"`
+	// SSOLinked is set if the user is linked to a person at the identity provider.
+	SSOLinked bool `cbor:",omitzero"`
 	// NoPassword is set if the user's verifier is [NoPassword], and so needs the provider to log in.
 	NoPassword bool `cbor:",omitzero"`
 }

@@ -353,28 +353,28 @@ const (
 	ReasonBadPolicy Reason = "BAD_POLICY"
 	// The text is no email address.
 	ReasonBadAddress Reason = "BAD_ADDRESS"
-	// The user has no link to company login.
+	// The user has no link to single sign-on.
 	ReasonNotLinked Reason = "NOT_LINKED"
 	// A password or an invitation code reached the log without being hashed.
 	ReasonSecretNotHashed Reason = "SECRET_NOT_HASHED"
 )
 
-// Refusals of company login. The code is [CodePermissionDenied].
+// Refusals of single sign-on. The code is [CodePermissionDenied].
 const (
-	// Company login is turned off.
-	ReasonCompanyLoginOff Reason = "COMPANY_LOGIN_OFF"
+	// Single sign-on is turned off.
+	ReasonSSOOff Reason = "SSO_OFF"
 	// The company's provider is down, or has not answered in time.
 	ReasonProviderUnavailable Reason = "PROVIDER_UNAVAILABLE"
 	// The provider's answer is not valid for this login, its code was used, or the provider refuses Parley's client ID or secret.
-	ReasonCompanyLoginRefused Reason = "COMPANY_LOGIN_REFUSED"
+	ReasonSSOLoginRefused Reason = "SSO_LOGIN_REFUSED"
 	// The provider does not list the person in the required group.
 	ReasonNotInGroup Reason = "NOT_IN_GROUP"
 	// The redirect URI is none of the cluster's.
 	ReasonBadRedirectURI Reason = "BAD_REDIRECT_URI"
-	// The proof of a company login is malformed or has expired.
-	ReasonBadCompanyProof Reason = "BAD_COMPANY_PROOF"
+	// The proof of an SSO login is malformed or has expired.
+	ReasonBadSSOProof Reason = "BAD_SSO_PROOF"
 	// The person has no user yet, and has given no name for one.
-	ReasonCompanyNameNeeded Reason = "COMPANY_NAME_NEEDED"
+	ReasonSSONameNeeded Reason = "SSO_NAME_NEEDED"
 	// The user, the person or the address has another link.
 	ReasonAlreadyLinked Reason = "ALREADY_LINKED"
 )

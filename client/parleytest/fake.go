@@ -334,8 +334,8 @@ func (f *Fake) Now() time.Time {
 
 func (f *Fake) Policy() parley.Policy                       { return f.state.Policy() }
 func (f *Fake) TicketKey() string                           { return f.state.TicketKey() }
-func (f *Fake) CompanySettings() parley.CompanySettings     { return f.state.CompanySettings() }
-func (f *Fake) CompanyUser(p parley.CompanyPerson) string   { return f.state.CompanyUser(p) }
+func (f *Fake) SSOSettings() parley.SSOSettings             { return f.state.SSOSettings() }
+func (f *Fake) SSOUser(p parley.SSOPerson) string           { return f.state.SSOUser(p) }
 func (f *Fake) Revision() uint64                            { return f.state.Revision() }
 func (f *Fake) HasSession(id parley.SessionID) bool         { return f.state.HasSession(id) }
 func (f *Fake) CheckUser(r parley.Request) parley.Result    { return f.state.CheckUser(r) }

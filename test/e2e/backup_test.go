@@ -80,7 +80,7 @@ func TestBackupCommands(t *testing.T) {
 		t.Errorf("restore without the end: status %d, %s", status, out)
 	}
 	const warning = "Passwords, invitations and tokens will be those of that time"
-	if status, out := restore(file, next); status != 0 || !strings.Contains(out, warning) || strings.Contains(out, "Company login") {
+	if status, out := restore(file, next); status != 0 || !strings.Contains(out, warning) || strings.Contains(out, "Single sign-on") {
 		t.Fatalf("restore: status %d, %s", status, out)
 	}
 	if err := n.Start(); err != nil {

@@ -1,4 +1,4 @@
-// Package providers tests the company login in Chromium, at real OpenID providers. It is a module of its own, because
+// Package providers tests single sign-on in Chromium, at real OpenID providers. It is a module of its own, because
 // Parley must not depend on them. Run it with make login-zitadel, or make login-dex.
 package providers
 
@@ -37,16 +37,16 @@ func otherAnn() employee {
 	return employee{"1002", "ANN", ann.address}
 }
 
-// site is a cluster whose company login is set up, with its provider and a browser.
+// site is a cluster whose SSO login is set up, with its provider and a browser.
 type site struct {
 	browser  context.Context
 	cluster  *local.Cluster
 	provider *provider
 }
 
-// TestCompanyLogin follows one company. The subtests build on each other: all need ann from the first one, and the
+// TestSSOLogin follows one company. The subtests build on each other: all need ann from the first one, and the
 // last one stops the provider.
-func TestCompanyLogin(t *testing.T) {
+func TestSSOLogin(t *testing.T) {
 	s := startSite(t)
 	if !t.Run("first login", s.testFirstLogin) {
 		return
@@ -67,11 +67,11 @@ func startSite(t *testing.T) *site {
 		RedirectURIs []string `json:"redirect_uris"`
 	}
 	wait.Until(t, "the addresses of all nodes are known", func() bool {
-		check(t, json.Unmarshal([]byte(s.admin(t, "company-login", "--json")), &settings))
+		check(t, json.Unmarshal([]byte(s.admin(t, "sso", "--json")), &settings))
 		return len(settings.RedirectURIs) == len(s.cluster.Nodes())
 	})
 	s.provider = startProvider(t, settings.RedirectURIs, []employee{ann, otherAnn(), ben, carl, dora, emil})
-	s.admin(t, "company-login", "set", "--name", "Acme", "--issuer", s.provider.issuer,
+	s.admin(t, "sso", "set", "--name", "Acme", "--issuer", s.provider.issuer,
 		"--client-id", clientID, "--client-secret-file", writeFile(t, clientSecret))
 	return s
 }
@@ -99,15 +99,15 @@ func (s *site) invite(t *testing.T, user string, flags ...string) tab {
 func (s *site) testFirstLogin(t *testing.T) {
 	p := s.open(t, s.node(0))
 	p.sees("button:focus", "Log in with Acme")
-	p.CheckView("company-button")
+	p.CheckView("sso-button")
 	p.logIn(ann)
-	p.sees("#company", "Acme knows you as ann@example.org")
+	p.sees("#sso", "Acme knows you as ann@example.org")
 	p.until(`document.activeElement.value === 'ann' && location.search === ''`)
 	p.press("Continue")
 	p.sees("h1", "Choose a password")
 	p.Do(chromedp.Reload()) // as a phone may do while the password manager is in front
 	p.sees("h1", "Choose a password")
-	p.CheckView("company-password")
+	p.CheckView("sso-password")
 	p.choosePassword()
 	p.chatsAs("ann")
 	p.until(fmt.Sprintf(`sessionStorage.length === 0 && !JSON.stringify(localStorage).includes(%q)`, harness.Password))
@@ -122,23 +122,23 @@ func (s *site) testNameTaken(t *testing.T) {
 	p := s.open(t, s.node(2))
 	p.logIn(otherAnn())
 	p.press("Continue")
-	p.sees("#company-wrong", "is taken. Choose another")
-	p.CheckView("company-name")
+	p.sees("#sso-wrong", "is taken. Choose another")
+	p.CheckView("sso-name")
 
 	p.press("I have an account")
 	p.sees("h1", "Link your account")
-	p.fill("#company-name", "ann")
-	p.fill("#company-password", "only a guess\r")
-	p.sees("#company-wrong", "not the Parley password of ann")
+	p.fill("#sso-name", "ann")
+	p.fill("#sso-password", "only a guess\r")
+	p.sees("#sso-wrong", "not the Parley password of ann")
 
 	p.press("Back")
 	p.sees("h1", "Choose your name")
-	p.fill("#company-name", "Ann Other\r")
+	p.fill("#sso-name", "Ann Other\r")
 	p.choosePassword()
 	p.chatsAs("Ann-Other")
 }
 
-// testLink has users from before the company login link themselves: Ben while he is logged in, Carl at the login.
+// testLink has users from before single sign-on link themselves: Ben while he is logged in, Carl at the login.
 func (s *site) testLink(t *testing.T) {
 	p := s.invite(t, "Ben")
 	link := func(e employee) {
@@ -149,12 +149,12 @@ func (s *site) testLink(t *testing.T) {
 		p.authenticate(e)
 	}
 	link(ann)
-	p.sees("#company", "belongs to the user ann. This browser stays logged in as Ben")
+	p.sees("#sso", "belongs to the user ann. This browser stays logged in as Ben")
 	p.press("Back to the chat")
 	link(ben)
 	p.sees("h1", "Link your account")
-	p.CheckView("company-link")
-	p.fill("#company-password", harness.Password+"\r")
+	p.CheckView("sso-link")
+	p.fill("#sso-password", harness.Password+"\r")
 	p.sees("h1", "You are linked")
 	p.press("Back to the chat")
 	p.chatsAs("Ben")
@@ -168,8 +168,8 @@ func (s *site) testLink(t *testing.T) {
 	p.logIn(carl)
 	p.press("I have an account")
 	p.sees("h1", "Link your account")
-	p.fill("#company-name", "carl")
-	p.fill("#company-password", harness.Password+"\r")
+	p.fill("#sso-name", "carl")
+	p.fill("#sso-password", harness.Password+"\r")
 	p.chatsAs("Carl")
 }
 
@@ -188,12 +188,12 @@ func (s *site) testPasswordLater(t *testing.T) {
 	admin.sees("label", "Only those without a password (1)")
 	admin.until(`passwordless.click() ?? true`)
 	admin.until(`people.children.length === 1`)
-	admin.sees("#people", "company login as dora@example.org · no password")
-	admin.CheckView("company-administration")
+	admin.sees("#people", "single sign-on as dora@example.org · no password")
+	admin.CheckView("sso-administration")
 
 	p.openAccount("dora")
 	p.sees("#account", "you cannot log in while Acme is down")
-	p.CheckView("company-account")
+	p.CheckView("sso-account")
 	p.press("Choose a password")
 	p.authenticate(dora)
 	p.choosePassword()
@@ -209,7 +209,7 @@ func (s *site) testPasswordLater(t *testing.T) {
 
 // testRefusals comes back from the provider with answers that must log nobody in.
 func (s *site) testRefusals(t *testing.T) {
-	const attempt = `sessionStorage['parley.company-login']`
+	const attempt = `sessionStorage['parley.sso']`
 	origin := "http://" + s.node(0).Client
 	p := s.open(t, s.node(0))
 	beginLogin := func() (state string) {
@@ -302,7 +302,7 @@ func (s *site) testProviderDown(t *testing.T) {
 	pressed := time.Now()
 	p.isRefused(advice)
 	t.Logf("a silent provider is reported after %.1f s", time.Since(pressed).Seconds())
-	p.CheckView("company-down")
+	p.CheckView("sso-down")
 	returning.isRefused(advice)
 	cutOff.isRefused(advice)
 

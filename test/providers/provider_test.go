@@ -27,8 +27,8 @@ const (
 
 // All employees have this password at the provider. dex takes its bcrypt hash.
 const (
-	companyPassword     = "password"
-	companyPasswordHash = "$2a$10$2b2cU8CPhOTaGrs1HRQuAueS7JTT5ZHsHSzYiFPm1leZck7Mc8T4W"
+	ssoPassword     = "password"
+	ssoPasswordHash = "$2a$10$2b2cU8CPhOTaGrs1HRQuAueS7JTT5ZHsHSzYiFPm1leZck7Mc8T4W"
 )
 
 // employee is an account at the provider.
@@ -88,7 +88,7 @@ func configureZitadel(t *testing.T, port int, redirectURIs []string, staff []emp
 	users := make(map[string]object)
 	for _, e := range staff {
 		users[e.subject] = object{
-			"ID": e.subject, "Username": e.username, "Password": companyPassword, "Email": e.address, "EmailVerified": true,
+			"ID": e.subject, "Username": e.username, "Password": ssoPassword, "Email": e.address, "EmailVerified": true,
 		}
 	}
 	process := exec.Command("bin/zitadel")
@@ -107,7 +107,7 @@ func configureDex(t *testing.T, port int, redirectURIs []string, staff []employe
 	for _, e := range staff {
 		users = append(users, object{
 			"userID": e.subject, "username": e.username, "preferredUsername": e.username,
-			"hash": companyPasswordHash, "email": e.address, "emailVerified": true,
+			"hash": ssoPasswordHash, "email": e.address, "emailVerified": true,
 		})
 	}
 	issuer := fmt.Sprintf("http://localhost:%d/dex", port)

@@ -91,11 +91,11 @@ func (p tab) atProvider() {
 func (p tab) authenticate(e employee) {
 	p.T.Helper()
 	p.fill(p.provider.loginField, p.provider.loginOf(e))
-	p.fill("#password", companyPassword)
+	p.fill("#password", ssoPassword)
 	p.press("Login")
 }
 
-// logIn presses the button of the company login, and logs in at the provider.
+// logIn presses the button of single sign-on, and logs in at the provider.
 func (p tab) logIn(e employee) {
 	p.T.Helper()
 	p.press("Log in with Acme")
@@ -131,7 +131,7 @@ func (p tab) logInWithPassword(user string) {
 func (p tab) choosePassword() {
 	p.T.Helper()
 	p.sees("h1", "Choose a password for the day when Acme is down")
-	p.fill("#company-password", harness.Password)
+	p.fill("#sso-password", harness.Password)
 	p.press("Save password")
 }
 

@@ -195,7 +195,7 @@ func foldsText() map[string]string {
 		"cmd/parley/cli/chat/chatline.go":       "commands",
 		"internal/fold/fold.go":                 "words to search for",
 		"internal/transcript/search.go":         "filters",
-		"fsm/account_list_pattern.go":                  "patterns",
+		"fsm/account_list_pattern.go":           "patterns",
 		"fsm/log_describe.go":                   "names of fields",
 		"transport/irc/files.go":                "domain names",
 		"transport/irc/history.go":              "commands",
@@ -204,7 +204,7 @@ func foldsText() map[string]string {
 		"transport/web/internal/post/fields.go": "names of JSON fields",
 		"transport/web/internal/post/paging.go": "priorities and severities",
 		"transport/web/guard.go":                "domain names",
-		"cmd/parley/server/admincompany.go":     "domain names",
+		"cmd/parley/server/adminsso.go":         "domain names",
 		"transport/auth/password.go":            "passwords",
 		"examples/bot/main.go":                  "its own name, because a copy of it cannot import package name",
 

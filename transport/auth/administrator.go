@@ -81,8 +81,8 @@ func describeForAudit(c parley.Command) (what string, args []any) {
 		return "browser-push-enable", nil
 	case parley.AddReset:
 		return "reset-add", []any{"user", user(), "id", c.Hash.ID().String(), "lifetime", c.Lifetime.String()}
-	case parley.StoreCompanyLink:
-		return "company-link", []any{"user", user(), "sub", c.Person.Subject}
+	case parley.StoreSSOIdentity:
+		return "sso-link", []any{"user", user(), "sub", c.Person.Subject}
 	case parley.FinishReset:
 		return "reset-use", []any{"user", user(), "id", c.Hash.ID().String()}
 	}

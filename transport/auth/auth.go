@@ -38,10 +38,10 @@ type Cluster interface {
 	HasSession(id parley.SessionID) bool
 	// TicketKey returns the key that signs tickets, or "" if there is none yet.
 	TicketKey() string
-	// CompanySettings returns the settings of company login.
-	CompanySettings() parley.CompanySettings
-	// CompanyUser returns the display name of a person's user, or "" if there is none.
-	CompanyUser(p parley.CompanyPerson) string
+	// SSOSettings returns the settings of single sign-on.
+	SSOSettings() parley.SSOSettings
+	// SSOUser returns the display name of a person's user, or "" if there is none.
+	SSOUser(p parley.SSOPerson) string
 	// Revision changes when an account or the policy changes.
 	Revision() uint64
 	// Now returns the cluster's time, which does not depend on the clock of one node. It is at least

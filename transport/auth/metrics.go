@@ -9,7 +9,7 @@ import (
 )
 
 type metrics struct {
-	logins, company *prometheus.CounterVec
+	logins, sso *prometheus.CounterVec
 }
 
 func newMetrics(reg prometheus.Registerer) metrics {
@@ -17,16 +17,16 @@ func newMetrics(reg prometheus.Registerer) metrics {
 		logins: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "parley_logins_total", Help: "Logins by outcome: ok, wrong, or overloaded and other failures.",
 		}, []string{"outcome"}),
-		company: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "parley_company_logins_total", Help: "Company logins by outcome: ok, refused, or unavailable if the provider was.",
+		sso: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "parley_sso_logins_total", Help: "Single sign-ons by outcome: ok, refused, or unavailable if the provider was.",
 		}, []string{"outcome"}),
 	}
 	// A series must exist before its first event, or Prometheus's increase() misses that event.
 	for _, outcome := range []string{"ok", "refused", "unavailable"} {
-		m.company.WithLabelValues(outcome)
+		m.sso.WithLabelValues(outcome)
 	}
 	if reg != nil {
-		reg.MustRegister(m.logins, m.company)
+		reg.MustRegister(m.logins, m.sso)
 	}
 	return m
 }

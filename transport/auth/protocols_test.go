@@ -189,7 +189,7 @@ var rpcRows = map[string]string{
 	"SetProfile": "SetProfile", "GetProfile": "GetProfile", "TestDevice": "TestDevice", "ConfirmByLink": "ConfirmByLink", "Search": "Search",
 	"CreateInvitation": "AddInvite", "ListInvitations": "Invites", "RevokeInvitation": "RevokeInvite", "ListAccounts": "Accounts",
 	"SetDisabled": "SetDisabled", "EnableBrowserPush": "EnableBrowserPush", "CreateResetLink": "AddReset", "ResetPassword": "ResetPassword",
-	"BeginCompanyLogin": "CompanyLoginOff", "FinishCompanyLogin": "CompanyLoginOff", "CompanyLogin": "CompanyLoginOff", "LinkCompanyLogin": "CompanyLoginOff",
+	"BeginSSOLogin": "SSOOff", "FinishSSOLogin": "SSOOff", "SSOLogin": "SSOOff", "LinkSSOIdentity": "SSOOff",
 }
 
 // authorize puts a column's credentials into a call's metadata.
@@ -312,14 +312,14 @@ func call(ctx context.Context, c parleyv1.ChatServiceClient, method string) (err
 		if strings.Contains(status.Convert(err).Message(), parley.BadResetLink.Detail) { // the caller may present a link
 			err = nil
 		}
-	case "BeginCompanyLogin":
-		_, err = c.BeginCompanyLogin(ctx, &parleyv1.BeginCompanyLoginRequest{})
-	case "FinishCompanyLogin":
-		_, err = c.FinishCompanyLogin(ctx, &parleyv1.FinishCompanyLoginRequest{})
-	case "CompanyLogin":
-		_, err = c.CompanyLogin(ctx, &parleyv1.CompanyLoginRequest{})
-	case "LinkCompanyLogin":
-		_, err = c.LinkCompanyLogin(ctx, &parleyv1.LinkCompanyLoginRequest{User: "ann"})
+	case "BeginSSOLogin":
+		_, err = c.BeginSSOLogin(ctx, &parleyv1.BeginSSOLoginRequest{})
+	case "FinishSSOLogin":
+		_, err = c.FinishSSOLogin(ctx, &parleyv1.FinishSSOLoginRequest{})
+	case "SSOLogin":
+		_, err = c.SSOLogin(ctx, &parleyv1.SSOLoginRequest{})
+	case "LinkSSOIdentity":
+		_, err = c.LinkSSOIdentity(ctx, &parleyv1.LinkSSOIdentityRequest{User: "ann"})
 	case "ClusterStatus":
 		_, err = c.ClusterStatus(ctx, &parleyv1.ClusterStatusRequest{})
 	}
@@ -329,7 +329,7 @@ func call(ctx context.Context, c parleyv1.ChatServiceClient, method string) (err
 // TestTypedTable: the table of required mode over parley.v1, which needs a row for
 // each call that there is.
 func TestTypedTable(t *testing.T) {
-	columns, rows := table(t, required+"GetTicket L + + L L L L L L\nCompanyLoginOff P P P P P P P P P\n")
+	columns, rows := table(t, required+"GetTicket L + + L L L L L L\nSSOOff P P P P P P P P P\n")
 	var methods []string
 	for _, m := range parleyv1.ChatService_ServiceDesc.Methods {
 		methods = append(methods, m.MethodName)

@@ -48,7 +48,7 @@ type counters struct {
 	users    tokenBucket   // new users of the address
 	sessions tokenBucket   // new sessions of the address or user
 	commands tokenBucket   // commands of the user as an administrator
-	company  tokenBucket   // steps of company login from the address
+	sso      tokenBucket   // steps of single sign-on from the address
 }
 
 const (
@@ -71,10 +71,10 @@ const (
 	administerBurst = 500
 	administerEvery = time.Second
 
-	// The token bucket for the steps of company login from an address, which make the node ask the provider.
+	// The token bucket for the steps of single sign-on from an address, which make the node ask the provider.
 	// A login has three steps, and a whole office can share one address.
-	companyLoginBurst = 600
-	companyLoginEvery = 200 * time.Millisecond
+	ssoLoginBurst = 600
+	ssoLoginEvery = 200 * time.Millisecond
 )
 
 func newRateLimiter(cfg Config) *rateLimiter {
@@ -196,12 +196,12 @@ func (l *rateLimiter) administer(user string) bool {
 	return l.counts[keys.user].commands.take(l.now(), administerBurst, administerEvery) == 0
 }
 
-// companyLogin charges a step of company login to an address. It reports whether that is within the rate limit.
-func (l *rateLimiter) companyLogin(address string) bool {
+// ssoLogin charges a step of single sign-on to an address. It reports whether that is within the rate limit.
+func (l *rateLimiter) ssoLogin(address string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	keys := l.keys(parley.Credentials{Address: address})
-	return l.counts[keys.address].company.take(l.now(), companyLoginBurst, companyLoginEvery) == 0
+	return l.counts[keys.address].sso.take(l.now(), ssoLoginBurst, ssoLoginEvery) == 0
 }
 
 // hasFailures reports whether logins of this user from this address have failed often enough to be

@@ -21,11 +21,11 @@ type service struct {
 	key      string // the case-folded name
 	ticket   bool   // whether the login used a ticket
 	readOnly bool   // whether that ticket is from a stale login
-	company  bool   // whether that ticket is from a company login
+	sso      bool   // whether that ticket is from an SSO login
 	scope    parley.Scope
 	room     string    // the room to which the token is restricted, or ""
 	label    string    // the token's label
-	expires  time.Time // when the token, or a read-only or company ticket, expires; zero if the login never does
+	expires  time.Time // when the token, or a read-only or SSO ticket, expires; zero if the login never does
 
 	protected parley.MessageID // the log position at which the user first got a password, or 0
 
@@ -64,8 +64,8 @@ func (s *service) isSelf(user string) bool {
 var needsPasswordLogin = parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonPasswordLoginRequired,
 	Detail: "this needs a login with the password; a token with the scope full can create only webhooks"}
 
-var needsCompanyLogin = parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonPasswordLoginRequired,
-	Detail: "a first password needs a company login of the last 10 minutes, or a reset link from an administrator"}
+var needsSSOLogin = parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonPasswordLoginRequired,
+	Detail: "a first password needs an SSO login of the last 10 minutes, or a reset link from an administrator"}
 
 // scopeRefusal returns the refusal for a request that the scope of the caller's token does not allow.
 func (s *service) scopeRefusal() parley.Result {
@@ -102,11 +102,11 @@ func (s *service) checkLogin() error {
 	return nil
 }
 
-// credentialIsValid reports whether the account is enabled, and still has the password, the company login
+// credentialIsValid reports whether the account is enabled, and still has the password, single sign-on
 // or the unexpired token with which the caller logged in.
 func (s *service) credentialIsValid(a *parley.Account) bool {
-	if s.company {
-		return a.CompanyCredential == s.actor.Credential && !a.Disabled
+	if s.sso {
+		return a.SSOCredential == s.actor.Credential && !a.Disabled
 	}
 	if !s.byToken() {
 		return a.Changed == s.actor.Credential && !a.Disabled
@@ -185,8 +185,8 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 		r.Command, refusal, err = s.createUser(parley.WithoutStale(ctx), c)
 	case parley.SetPassword:
 		r.Command, refusal, err = s.setPassword(parley.WithoutStale(ctx), c)
-	case parley.LinkCompanyLogin:
-		r.Command, refusal = s.linkCompanyLogin(c)
+	case parley.LinkSSOIdentity:
+		r.Command, refusal = s.linkSSOIdentity(c)
 	case parley.ResetPassword:
 		r.Command, refusal, err = s.resetPassword(parley.WithoutStale(ctx), c)
 	}
@@ -266,7 +266,7 @@ func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Res
 	switch {
 	case s.readOnly:
 		return needsFullLogin
-	case s.company && !s.auth.cluster.ExpiryTime().Before(s.expires): // the state machine does not know when a ticket expires
+	case s.sso && !s.auth.cluster.ExpiryTime().Before(s.expires): // the state machine does not know when a ticket expires
 		return parley.LoginEnded
 	case rights.Internal:
 		return parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonNodesOnly,
@@ -291,12 +291,12 @@ func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Res
 	return s.permitRoom(send.To, rights.Scope)
 }
 
-// addsTokenWithoutPassword reports whether the command is one of the exceptions to NeedsPassword. A company
+// addsTokenWithoutPassword reports whether the command is one of the exceptions to NeedsPassword. A sso
 // login can create any token. A token of the scope full can create webhooks: the web client holds
 // such a token and no password, and a webhook can do nothing that this token cannot.
 func (s *service) addsTokenWithoutPassword(c parley.Command) bool {
 	add, ok := c.(parley.AddToken)
-	return ok && (s.company || add.Token.IsWebhook() && s.byToken() && s.scope == parley.ScopeFull)
+	return ok && (s.sso || add.Token.IsWebhook() && s.byToken() && s.scope == parley.ScopeFull)
 }
 
 // permitScope refuses a request unless the caller's token has the needed scope, or the full one. It
@@ -411,8 +411,8 @@ func (s *service) setPassword(ctx context.Context, c parley.SetPassword) (parley
 		return nil, parley.NeedsLogin, nil
 	case a.Key != s.key:
 		return nil, parley.NeedsOwner, nil
-	case !a.HasPassword() && !s.company: // or a stolen token could be turned into a password
-		return nil, needsCompanyLogin, nil
+	case !a.HasPassword() && !s.sso: // or a stolen token could be turned into a password
+		return nil, needsSSOLogin, nil
 	case !a.HasPassword():
 	default:
 		_, err := s.auth.verify(ctx, parley.Credentials{User: c.User, Password: c.Current, Address: s.address})

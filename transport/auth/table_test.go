@@ -39,14 +39,14 @@ AddToken          L   +   P   P   P   P   P   P   +
 RevokeToken       L   +   P   P   P   +   L   L   +
 SetDisabled       P   P   P   P   P   P   P   P   +
 SetPolicy         P   P   P   P   P   P   P   P   +
-SetCompanyLogin   P   P   P   P   P   P   P   P   +
-SetCompanyAddress P   P   P   P   P   P   P   P   +
-UnlinkCompanyLogin P   P   P   P   P   P   P   P   +
+SetSSO   P   P   P   P   P   P   P   P   +
+SetSSOAddress P   P   P   P   P   P   P   P   +
+UnlinkSSOIdentity P   P   P   P   P   P   P   P   +
 RecordSync        P   P   P   P   P   P   P   P   +
 RevokeSince       P   P   P   P   P   P   P   P   +
 Vouch             P   P   P   P   P   P   P   P   P
-LinkCompanyLogin  L   +   +   P   P   P   P   P   +
-StoreCompanyLink  P   P   P   P   P   P   P   P   P
+LinkSSOIdentity  L   +   +   P   P   P   P   P   +
+StoreSSOIdentity  P   P   P   P   P   P   P   P   P
 AddReset          P   P   P   P   P   P   P   P   +
 EnableBrowserPush P   P   P   P   P   P   P   P   +
 SetAdministrator  P   P   P   P   P   P   P   P   +
@@ -101,14 +101,14 @@ AddToken          14  P   14
 RevokeToken       +   +   +
 SetDisabled       P   P   +
 SetPolicy         P   P   +
-SetCompanyLogin   P   P   +
-SetCompanyAddress P   P   +
-UnlinkCompanyLogin P   P   +
+SetSSO   P   P   +
+SetSSOAddress P   P   +
+UnlinkSSOIdentity P   P   +
 RecordSync        P   P   +
 RevokeSince       P   P   +
 Vouch             P   P   P
-LinkCompanyLogin  +   +   +
-StoreCompanyLink  P   P   P
+LinkSSOIdentity  +   +   +
+StoreSSOIdentity  P   P   P
 AddReset          P   P   +
 EnableBrowserPush P   P   +
 SetAdministrator  P   P   14
@@ -162,14 +162,14 @@ AddToken          L   +   P   P   P   P   P   P   +
 RevokeToken       L   +   P   P   P   +   L   L   +
 SetDisabled       P   P   P   P   P   P   P   P   +
 SetPolicy         P   P   P   P   P   P   P   P   +
-SetCompanyLogin   P   P   P   P   P   P   P   P   +
-SetCompanyAddress P   P   P   P   P   P   P   P   +
-UnlinkCompanyLogin P   P   P   P   P   P   P   P   +
+SetSSO   P   P   P   P   P   P   P   P   +
+SetSSOAddress P   P   P   P   P   P   P   P   +
+UnlinkSSOIdentity P   P   P   P   P   P   P   P   +
 RecordSync        P   P   P   P   P   P   P   P   +
 RevokeSince       P   P   P   P   P   P   P   P   +
 Vouch             P   P   P   P   P   P   P   P   P
-LinkCompanyLogin  +   +   +   P   P   P   P   P   +
-StoreCompanyLink  P   P   P   P   P   P   P   P   P
+LinkSSOIdentity  +   +   +   P   P   P   P   P   +
+StoreSSOIdentity  P   P   P   P   P   P   P   P   P
 AddReset          P   P   P   P   P   P   P   P   +
 EnableBrowserPush P   P   P   P   P   P   P   P   +
 SetAdministrator  P   P   P   P   P   P   P   P   +
@@ -223,14 +223,14 @@ AddToken          L   L   P   P   P   P   P   P   P   +
 RevokeToken       L   L   P   P   P   L   L   L   P   +
 SetDisabled       P   P   P   P   P   P   P   P   P   +
 SetPolicy         P   P   P   P   P   P   P   P   P   +
-SetCompanyLogin   P   P   P   P   P   P   P   P   P   +
-SetCompanyAddress P   P   P   P   P   P   P   P   P   +
-UnlinkCompanyLogin P   P   P   P   P   P   P   P   P   +
+SetSSO   P   P   P   P   P   P   P   P   P   +
+SetSSOAddress P   P   P   P   P   P   P   P   P   +
+UnlinkSSOIdentity P   P   P   P   P   P   P   P   P   +
 RecordSync        P   P   P   P   P   P   P   P   P   +
 RevokeSince       P   P   P   P   P   P   P   P   P   +
 Vouch             P   P   P   P   P   P   P   P   P   P
-LinkCompanyLogin  +   +   +   P   P   P   P   P   P   +
-StoreCompanyLink  P   P   P   P   P   P   P   P   P   P
+LinkSSOIdentity  +   +   +   P   P   P   P   P   P   +
+StoreSSOIdentity  P   P   P   P   P   P   P   P   P   P
 AddReset          P   P   P   P   P   P   P   P   P   +
 EnableBrowserPush P   P   P   P   P   P   P   P   P   +
 SetAdministrator  P   P   P   P   P   P   P   P   P   +
@@ -284,14 +284,14 @@ AddToken          L   P   14
 RevokeToken       L   P   +
 SetDisabled       P   P   +
 SetPolicy         P   P   +
-SetCompanyLogin   P   P   +
-SetCompanyAddress P   P   +
-UnlinkCompanyLogin P   P   +
+SetSSO   P   P   +
+SetSSOAddress P   P   +
+UnlinkSSOIdentity P   P   +
 RecordSync        P   P   +
 RevokeSince       P   P   +
 Vouch             P   P   P
-LinkCompanyLogin  +   +   +
-StoreCompanyLink  P   P   P
+LinkSSOIdentity  +   +   +
+StoreSSOIdentity  P   P   P
 AddReset          P   P   +
 EnableBrowserPush P   P   +
 SetAdministrator  P   P   14
@@ -346,14 +346,14 @@ AddToken          P   P   P   P   P   P   P   P
 RevokeToken       P   P   P   P   P   P   P   P
 SetDisabled       +   +   +   P   P   P   P   P
 SetPolicy         P   P   P   P   P   P   P   P
-SetCompanyLogin   P   P   P   P   P   P   P   P
-SetCompanyAddress P   P   P   P   P   P   P   P
-UnlinkCompanyLogin P   P   P   P   P   P   P   P
+SetSSO   P   P   P   P   P   P   P   P
+SetSSOAddress P   P   P   P   P   P   P   P
+UnlinkSSOIdentity P   P   P   P   P   P   P   P
 RecordSync        P   P   P   P   P   P   P   P
 RevokeSince       P   P   P   P   P   P   P   P
 Vouch             P   P   P   P   P   P   P   P
-LinkCompanyLogin  +   P   P   P   P   P   P   P
-StoreCompanyLink  P   P   P   P   P   P   P   P
+LinkSSOIdentity  +   P   P   P   P   P   P   P
+StoreSSOIdentity  P   P   P   P   P   P   P   P
 AddReset          +   +   +   P   P   P   P   P
 EnableBrowserPush +   +   +   P   P   P   P   P
 SetAdministrator  P   P   P   P   P   P   P   P
@@ -562,7 +562,7 @@ func (s *stage) try(svc parley.Service, row string) parley.Code {
 	}
 	switch r.Reason {
 	case parley.ReasonNoSuchDevice, parley.ReasonBadConfirmLink, parley.ReasonBadResetLink, parley.ReasonNoSuchReport,
-		parley.ReasonBadCompanyProof:
+		parley.ReasonBadSSOProof:
 		return parley.CodeOK // the caller may ask, but there is none
 	}
 	return r.Code
@@ -617,23 +617,23 @@ func (s *stage) command(svc parley.Service, row string) parley.Command {
 		return parley.BeginReset{User: s.about, Hash: hash}
 	case "FinishReset":
 		return parley.FinishReset{User: s.about, Hash: hash, Verifier: "x"}
-	case "SetCompanyLogin":
-		return parley.SetCompanyLogin{}
-	case "SetCompanyAddress":
-		return parley.SetCompanyAddress{User: s.about, Address: "ann@example.org"}
-	case "UnlinkCompanyLogin":
-		s.must(s.guard.Root(), parley.SetCompanyAddress{User: s.about, Address: "ann@example.org"})
-		return parley.UnlinkCompanyLogin{User: s.about}
+	case "SetSSO":
+		return parley.SetSSO{}
+	case "SetSSOAddress":
+		return parley.SetSSOAddress{User: s.about, Address: "ann@example.org"}
+	case "UnlinkSSOIdentity":
+		s.must(s.guard.Root(), parley.SetSSOAddress{User: s.about, Address: "ann@example.org"})
+		return parley.UnlinkSSOIdentity{User: s.about}
 	case "RecordSync":
 		return parley.RecordSync{}
 	case "RevokeSince":
 		return parley.RevokeSince{}
 	case "Vouch":
-		return parley.Vouch{Person: parley.CompanyPerson{Subject: "1"}, NewUser: "new"}
-	case "LinkCompanyLogin":
-		return parley.LinkCompanyLogin{User: s.about, Proof: "forged"}
-	case "StoreCompanyLink":
-		return parley.StoreCompanyLink{User: s.about, Person: parley.CompanyPerson{Subject: "1"}}
+		return parley.Vouch{Person: parley.SSOPerson{Subject: "1"}, NewUser: "new"}
+	case "LinkSSOIdentity":
+		return parley.LinkSSOIdentity{User: s.about, Proof: "forged"}
+	case "StoreSSOIdentity":
+		return parley.StoreSSOIdentity{User: s.about, Person: parley.SSOPerson{Subject: "1"}}
 	case "RevokeInvite":
 		return parley.RevokeInvite{ID: 7}
 	case "StoreUser":

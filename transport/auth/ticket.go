@@ -12,7 +12,7 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 )
 
-// A ticket proves that its user has recently logged in with a password, or at the company's provider. Its text is
+// A ticket proves that its user has recently logged in with a password, or at the identity provider. Its text is
 //
 //	"parleyticket_" | base64 of: HMAC-SHA256, 32 bytes | expiry | incarnation | version | kind | user's name
 //
@@ -22,7 +22,7 @@ import (
 type ticket struct {
 	expires     time.Time
 	incarnation parley.Incarnation
-	version     uint64 // Account.Changed; for a companyTicket, Account.CompanyCredential
+	version     uint64 // Account.Changed; for a ssoTicket, Account.SSOCredential
 	kind        ticketKind
 	user        string
 }
@@ -32,7 +32,7 @@ type ticketKind byte
 const (
 	passwordTicket ticketKind = 0
 	readOnlyTicket ticketKind = 1 // from a stale login with the password
-	companyTicket  ticketKind = 2 // see parley.CompanyTicket
+	ssoTicket      ticketKind = 2 // see parley.SSOTicket
 )
 
 const (
@@ -157,16 +157,16 @@ func (auth *Authorizer) byTicket(ctx context.Context, c parley.Credentials, t ti
 	switch t.kind {
 	case readOnlyTicket:
 		s.readOnly, s.expires = true, t.expires
-	case companyTicket:
-		s.company, s.expires = true, t.expires
+	case ssoTicket:
+		s.sso, s.expires = true, t.expires
 		s.actor.Credential = t.version
 	}
 	return s, nil
 }
 
 func (t *ticket) fits(a *parley.Account) bool {
-	if t.kind == companyTicket {
-		return a.Incarnation == t.incarnation && a.CompanyCredential == t.version
+	if t.kind == ssoTicket {
+		return a.Incarnation == t.incarnation && a.SSOCredential == t.version
 	}
 	return a.Incarnation == t.incarnation && a.Changed == t.version
 }

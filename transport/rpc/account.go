@@ -128,7 +128,7 @@ func (c *chat) GetPolicy(ctx context.Context, _ *parleyv1.GetPolicyRequest) (*pa
 		MaxFileBytes:       uint32(max(0, min(r.Policy.FileSize, r.Policy.FilesPerUser, r.Policy.Files))),
 		MaxBodyBytes:       uint32(r.MaxBody),
 		BrowserPush:        r.Policy.PushHosts.HasBrowsers(),
-		CompanyLogin:       r.CompanyLogin,
+		SsoLogin:           r.SSOLogin,
 	}, nil
 }
 
@@ -147,7 +147,7 @@ func (c *chat) GetProfile(ctx context.Context, in *parleyv1.GetProfileRequest) (
 	}
 	out := &parleyv1.GetProfileResponse{
 		Items: r.Profile.Items, PushKey: r.Profile.PushKey, Administrator: r.Profile.Administrator,
-		CompanyLinked: r.Profile.CompanyLinked, NoPassword: r.Profile.NoPassword,
+		SsoLinked: r.Profile.SSOLinked, NoPassword: r.Profile.NoPassword,
 	}
 	for _, d := range r.Profile.Devices {
 		device := &parleyv1.Device{Id: d.ID, Label: d.Label, Service: d.Service, Host: d.Host, Problem: d.Problem}

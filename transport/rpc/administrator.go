@@ -71,7 +71,7 @@ func (c *chat) ListAccounts(ctx context.Context, in *parleyv1.ListAccountsReques
 		out.Accounts = append(out.Accounts, &parleyv1.Account{
 			Name: a.Name, Administrator: a.Administrator, Disabled: a.Disabled, HasPassword: a.HasPassword,
 			Devices: uint32(a.Devices), HasWorkingDevice: a.HasWorkingDevice, ResetExpires: optionalTime(a.ResetExpires),
-			CompanyLinked: a.CompanyLinked, CompanyAddress: a.CompanyAddress,
+			SsoLinked: a.SSOLinked, SsoAddress: a.SSOAddress,
 		})
 	}
 	if r.More && len(r.Accounts) > 0 {

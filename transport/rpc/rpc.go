@@ -35,8 +35,8 @@ type Config struct {
 	Service func(address string) parley.Service
 	// Login returns the service for a client's credentials; nil: no logins.
 	Login parley.Login
-	// CompanyLogins runs the steps of company login; nil: it is off.
-	CompanyLogins CompanyLogins
+	// SSOLogins runs the steps of single sign-on; nil: it is off.
+	SSOLogins SSOLogins
 	// NodeID is the name of this node. Each call returns it to the client. Required.
 	NodeID string
 	// Leadership returns the leader, for hints to clients and for the health service.

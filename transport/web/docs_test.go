@@ -13,7 +13,7 @@ func TestDocsListAllCalls(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rows := regexp.MustCompile("(?m)^\\| `([A-Z][a-z]\\w+)` \\|([^|]*)\\|").FindAllStringSubmatch(string(page), -1)
+	rows := regexp.MustCompile("(?m)^\\| `([A-Z]+[a-z]\\w+)` \\|([^|]*)\\|").FindAllStringSubmatch(string(page), -1)
 	for _, call := range allCalls() {
 		i := slices.IndexFunc(rows, func(row []string) bool { return row[1] == string(call.Name()) })
 		if i < 0 {

@@ -149,7 +149,7 @@ export async function logIn(user, password) {
 }
 
 /**
- * Trades the ticket of a company login for a token.
+ * Trades the ticket of an SSO login for a token.
  * @param {string} user the display name
  * @param {string} ticket
  */

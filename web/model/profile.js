@@ -24,7 +24,7 @@ let pushKey = '';
 /** @type {Device[]} */
 let devices = [];
 let administrator = false;
-let company = { provider: '', linked: false, needsPassword: false };
+let sso = { provider: '', linked: false, needsPassword: false };
 let loads = 0;
 let lastSubscribed = 0;
 /** @type {Signal} */
@@ -38,9 +38,9 @@ export async function loadProfile() {
   pushKey = answer.pushKey ?? '';
   devices = answer.devices ?? [];
   administrator = Boolean(answer.administrator);
-  company = {
-    provider: policy.companyLogin ?? '',
-    linked: Boolean(answer.companyLinked),
+  sso = {
+    provider: policy.ssoLogin ?? '',
+    linked: Boolean(answer.ssoLinked),
     needsPassword: Boolean(answer.noPassword),
   };
   profileChanged.emit();
@@ -53,7 +53,7 @@ export const isAdministrator = () => administrator;
  * Returns the name of the company's login provider, or '' if that login is off; whether the user is linked with it;
  * and whether the user has come through it, and has not chosen a password.
  */
-export const companyStatus = () => company;
+export const ssoStatus = () => sso;
 
 /**
  * @param {string} key

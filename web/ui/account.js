@@ -5,11 +5,11 @@ import { login } from '../api/cluster.js';
 import { asRefusal } from '../api/errors.js';
 import { formatClock, formatDay, listOf, sentence } from '../lib/format.js';
 import {
-  addDevice, allDevices, companyStatus, deviceSubscribed, isAdministrator, isThisDevice, profileChanged, pushEnabled,
+  addDevice, allDevices, ssoStatus, deviceSubscribed, isAdministrator, isThisDevice, profileChanged, pushEnabled,
   quietHours, removeDevice, setQuietHours, subscribeDevice, testDevice,
 } from '../model/profile.js';
 import { showAdministration } from './administration.js';
-import { companyButton } from './company.js';
+import { ssoButton } from './sso.js';
 import { showHint } from './composer.js';
 import {
   $, button, classes, confirmAction, disclosure, drawRows, field, form, make, setChildren, submitButton, targetOf,
@@ -22,7 +22,7 @@ const deviceList = make('ul', { className: 'devices', ariaLabel: 'Your devices' 
 /** @type {Map<string, string>} what the tests have shown since the card was opened, by the ID of the device */
 const testResults = new Map();
 /** Returns the parts of the profile that decide which controls the card has, in a form that can be compared. */
-const offers = () => JSON.stringify([isAdministrator(), pushEnabled(), companyStatus()]);
+const offers = () => JSON.stringify([isAdministrator(), pushEnabled(), ssoStatus()]);
 let drawnFor = '';
 
 export function initAccount() {
@@ -34,7 +34,7 @@ export function initAccount() {
   // The card can be opened before the profile has loaded. Other changes must not clear what is typed into it.
   profileChanged.listen(() => card.matches(':popover-open') && drawnFor !== offers() ? draw() : drawDevices());
   profileChanged.listen(() => {
-    $('#no-password').hidden = !companyStatus().needsPassword;
+    $('#no-password').hidden = !ssoStatus().needsPassword;
   });
 }
 
@@ -65,23 +65,23 @@ function draw(news = '') {
 
 function loginControls() {
   if (!login.tokenId || login.password) return [firstPasswordForm()];
-  const { provider, linked, needsPassword } = companyStatus();
+  const { provider, linked, needsPassword } = ssoStatus();
   return [
     needsPassword ? missingPasswordNote(provider) : changePasswordForm(),
-    provider && !linked && !needsPassword && disclosure(`Link with ${provider}`, companySection(
+    provider && !linked && !needsPassword && disclosure(`Link with ${provider}`, ssoSection(
       `Then you can log in with ${provider}, too. Your password stays.`, `Continue to ${provider}`, provider)),
     button('Log out other devices', logOutOthers),
   ];
 }
 
 /**
- * A token cannot set the first password, or a stolen one would become lasting access. A new company login can.
+ * A token cannot set the first password, or a stolen one would become lasting access. A new SSO login can.
  * @param {string} provider
  */
 function missingPasswordNote(provider) {
   if (!provider) return make('p', { className: 'ask' }, 'You have no password. Ask an administrator for a reset link.');
   const text = `You have no password, so you cannot log in while ${provider} is down.`;
-  return companySection(text, 'Choose a password', provider);
+  return ssoSection(text, 'Choose a password', provider);
 }
 
 /**
@@ -89,8 +89,8 @@ function missingPasswordNote(provider) {
  * @param {string} label of the button that leads to the provider
  * @param {string} provider
  */
-const companySection = (text, label, provider) =>
-  make('div', { className: 'ask with-company' }, make('p', {}, text), companyButton(label, provider));
+const ssoSection = (text, label, provider) =>
+  make('div', { className: 'ask with-sso' }, make('p', {}, text), ssoButton(label, provider));
 
 const notificationsOff = () => 'Notifications are off. ' +
   (isAdministrator() ? 'Turn them on under Administration.' : 'An administrator can turn them on.');
@@ -237,8 +237,8 @@ async function confirmAndLogOut() {
   const consequence = 'It has no password that you know, so you cannot come back to its rooms and messages. ' +
     'To keep it, choose a password first.';
   if (login.password && !await confirmAction(`Give up the name ${login.user}?`, consequence, 'Give it up')) return;
-  const lockedOut = 'You have no password. While the company login is down, you cannot log in again.';
-  if (companyStatus().needsPassword && !await confirmAction('Log out?', lockedOut, 'Log out')) return;
+  const lockedOut = 'You have no password. While single sign-on is down, you cannot log in again.';
+  if (ssoStatus().needsPassword && !await confirmAction('Log out?', lockedOut, 'Log out')) return;
   if (!login.password && !await confirmLossOfDevices(tokenId => tokenId === login.tokenId, 'Log out?')) return;
   await logOut();
   location.replace('/');

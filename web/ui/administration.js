@@ -166,13 +166,13 @@ function drawAccount(account) {
 /** @param {Account} account */
 function describeAccount(account) {
   const { administrator, disabled, hasPassword, devices, hasWorkingDevice, resetExpires } = account;
-  const { companyLinked, companyAddress } = account;
+  const { ssoLinked, ssoAddress } = account;
   const withoutDevice = devices ? 'no working device' : 'no device';
   const facts = [
     administrator && 'administrator',
     disabled && 'disabled',
     !disabled && (hasWorkingDevice ? 'gets notifications' : withoutDevice),
-    companyLinked && (companyAddress ? `company login as ${companyAddress}` : 'company login'),
+    ssoLinked && (ssoAddress ? `single sign-on as ${ssoAddress}` : 'single sign-on'),
     !hasPassword && 'no password',
     resetExpires && `reset link until ${formatMoment(resetExpires)}`,
   ];

@@ -8,7 +8,7 @@ import { call, checkCluster, cluster, clusterChanged, login, majorityRegained } 
 import { asRefusal } from '../api/errors.js';
 import { sentence } from '../lib/format.js';
 import { toName } from '../lib/names.js';
-import { companyButton } from './company.js';
+import { ssoButton } from './sso.js';
 import { $, $input, make, onSubmit, setChildren } from './dom.js';
 import { followedLink, forgetLink } from './router.js';
 
@@ -21,12 +21,12 @@ const submit = $input('#enter form > .go');
 let registrationClosed = false;
 /** The name of the company's login provider, or '' if there is none. */
 let provider = '';
-/** Why the company login from which the user has just come back has failed. */
-let companyProblem = '';
+/** Why single sign-on from which the user has just come back has failed. */
+let ssoProblem = '';
 
 /** @param {string} problem */
-export function noteCompanyProblem(problem) {
-  companyProblem = problem;
+export function noteSSOProblem(problem) {
+  ssoProblem = problem;
 }
 
 /** @param {() => Promise<void>} onEntered */
@@ -80,7 +80,7 @@ function showLink() {
   const { reset, user = '' } = followedLink();
   const isNew = choosesPassword();
   $('#purpose').hidden = $('#reveal').hidden = $('#leave-link').hidden = !isNew;
-  $('#with-company').hidden = isNew || !provider;
+  $('#with-sso').hidden = isNew || !provider;
   $('#purpose').textContent = reset
     ? 'A new password logs you out everywhere else, and your devices get no notifications until you add them again.'
     : 'You are invited. Choose a name and a password, with which you log in on all your devices.';
@@ -109,16 +109,16 @@ export async function showEnter() {
   registrationClosed = Boolean(policy.invitationRequired);
   // A late answer must not take away a password that the user is typing.
   if (registrationClosed) askForPassword(true);
-  provider = policy.companyLogin ?? '';
-  if (provider) offerCompanyLogin();
-  else if (companyProblem) $('#wrong').textContent = companyProblem;
-  companyProblem = '';
+  provider = policy.ssoLogin ?? '';
+  if (provider) offerSSOLogin();
+  else if (ssoProblem) $('#wrong').textContent = ssoProblem;
+  ssoProblem = '';
 }
 
-function offerCompanyLogin() {
-  const [control, problem] = companyButton(`Log in with ${provider}`, provider, companyProblem);
-  setChildren($('#with-company'), control, problem, make('p', { className: 'soft' }, 'or with your Parley password'));
-  $('#with-company').hidden = choosesPassword();
+function offerSSOLogin() {
+  const [control, problem] = ssoButton(`Log in with ${provider}`, provider, ssoProblem);
+  setChildren($('#with-sso'), control, problem, make('p', { className: 'soft' }, 'or with your Parley password'));
+  $('#with-sso').hidden = choosesPassword();
   labelSubmit();
   if (!nameInput.value && !passwordInput.value) control.focus();
 }

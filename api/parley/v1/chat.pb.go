@@ -1624,7 +1624,7 @@ type SetPasswordRequest struct {
 	// The user.
 	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
 	// The current password. Empty if the user has none: in an open cluster, or with the ticket
-	// of CompanyLogin.
+	// of SSOLogin.
 	CurrentPassword string `protobuf:"bytes,2,opt,name=current_password,json=currentPassword,proto3" json:"current_password,omitempty"`
 	// The new password.
 	NewPassword   string `protobuf:"bytes,3,opt,name=new_password,json=newPassword,proto3" json:"new_password,omitempty"`
@@ -2303,8 +2303,8 @@ type GetPolicyResponse struct {
 	MaxFileBytes uint32 `protobuf:"varint,10,opt,name=max_file_bytes,json=maxFileBytes,proto3" json:"max_file_bytes,omitempty"`
 	// The cluster may send notifications to the push services of the known browsers.
 	BrowserPush bool `protobuf:"varint,4,opt,name=browser_push,json=browserPush,proto3" json:"browser_push,omitempty"`
-	// The name of the company's provider, as in "Log in with ...". Empty: company login is off.
-	CompanyLogin  string `protobuf:"bytes,5,opt,name=company_login,json=companyLogin,proto3" json:"company_login,omitempty"`
+	// The name of the identity provider, as in "Log in with ...". Empty: single sign-on is off.
+	SsoLogin      string `protobuf:"bytes,5,opt,name=sso_login,json=ssoLogin,proto3" json:"sso_login,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2374,9 +2374,9 @@ func (x *GetPolicyResponse) GetBrowserPush() bool {
 	return false
 }
 
-func (x *GetPolicyResponse) GetCompanyLogin() string {
+func (x *GetPolicyResponse) GetSsoLogin() string {
 	if x != nil {
-		return x.CompanyLogin
+		return x.SsoLogin
 	}
 	return ""
 }
@@ -5289,8 +5289,8 @@ type GetProfileResponse struct {
 	Devices []*Device `protobuf:"bytes,4,rep,name=devices,proto3" json:"devices,omitempty"`
 	// The user is an administrator. A change causes the event "profile".
 	Administrator bool `protobuf:"varint,5,opt,name=administrator,proto3" json:"administrator,omitempty"`
-	// The user is linked to a person at the company's provider.
-	CompanyLinked bool `protobuf:"varint,6,opt,name=company_linked,json=companyLinked,proto3" json:"company_linked,omitempty"`
+	// The user is linked to a person at the identity provider.
+	SsoLinked bool `protobuf:"varint,6,opt,name=sso_linked,json=ssoLinked,proto3" json:"sso_linked,omitempty"`
 	// The user has no password, and so cannot log in while that provider is down.
 	NoPassword    bool `protobuf:"varint,7,opt,name=no_password,json=noPassword,proto3" json:"no_password,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -5355,9 +5355,9 @@ func (x *GetProfileResponse) GetAdministrator() bool {
 	return false
 }
 
-func (x *GetProfileResponse) GetCompanyLinked() bool {
+func (x *GetProfileResponse) GetSsoLinked() bool {
 	if x != nil {
-		return x.CompanyLinked
+		return x.SsoLinked
 	}
 	return false
 }
@@ -6322,13 +6322,13 @@ type Account struct {
 	HasWorkingDevice bool `protobuf:"varint,6,opt,name=has_working_device,json=hasWorkingDevice,proto3" json:"has_working_device,omitempty"`
 	// When the user's reset link expires. Absent if there is none.
 	ResetExpires *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=reset_expires,json=resetExpires,proto3" json:"reset_expires,omitempty"`
-	// The user is linked to a person at the company's provider.
-	CompanyLinked bool `protobuf:"varint,8,opt,name=company_linked,json=companyLinked,proto3" json:"company_linked,omitempty"`
-	// The email address by which the company knows the user. It may be empty. Without company_linked,
+	// The user is linked to a person at the identity provider.
+	SsoLinked bool `protobuf:"varint,8,opt,name=sso_linked,json=ssoLinked,proto3" json:"sso_linked,omitempty"`
+	// The email address by which the company knows the user. It may be empty. Without sso_linked,
 	// root has reserved the user for it.
-	CompanyAddress string `protobuf:"bytes,9,opt,name=company_address,json=companyAddress,proto3" json:"company_address,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	SsoAddress    string `protobuf:"bytes,9,opt,name=sso_address,json=ssoAddress,proto3" json:"sso_address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Account) Reset() {
@@ -6410,16 +6410,16 @@ func (x *Account) GetResetExpires() *timestamppb.Timestamp {
 	return nil
 }
 
-func (x *Account) GetCompanyLinked() bool {
+func (x *Account) GetSsoLinked() bool {
 	if x != nil {
-		return x.CompanyLinked
+		return x.SsoLinked
 	}
 	return false
 }
 
-func (x *Account) GetCompanyAddress() string {
+func (x *Account) GetSsoAddress() string {
 	if x != nil {
-		return x.CompanyAddress
+		return x.SsoAddress
 	}
 	return ""
 }
@@ -6819,29 +6819,29 @@ func (*ResetPasswordResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{98}
 }
 
-// BeginCompanyLoginRequest says where the provider shall send the browser back to.
-type BeginCompanyLoginRequest struct {
+// BeginSSOLoginRequest says where the provider shall send the browser back to.
+type BeginSSOLoginRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// An origin of the web client with the path "/", as "parley admin company-login" lists them.
+	// An origin of the web client with the path "/", as "parley admin sso" lists them.
 	RedirectUri   string `protobuf:"bytes,1,opt,name=redirect_uri,json=redirectUri,proto3" json:"redirect_uri,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *BeginCompanyLoginRequest) Reset() {
-	*x = BeginCompanyLoginRequest{}
+func (x *BeginSSOLoginRequest) Reset() {
+	*x = BeginSSOLoginRequest{}
 	mi := &file_parley_v1_chat_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *BeginCompanyLoginRequest) String() string {
+func (x *BeginSSOLoginRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*BeginCompanyLoginRequest) ProtoMessage() {}
+func (*BeginSSOLoginRequest) ProtoMessage() {}
 
-func (x *BeginCompanyLoginRequest) ProtoReflect() protoreflect.Message {
+func (x *BeginSSOLoginRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_parley_v1_chat_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -6853,20 +6853,20 @@ func (x *BeginCompanyLoginRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use BeginCompanyLoginRequest.ProtoReflect.Descriptor instead.
-func (*BeginCompanyLoginRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use BeginSSOLoginRequest.ProtoReflect.Descriptor instead.
+func (*BeginSSOLoginRequest) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{99}
 }
 
-func (x *BeginCompanyLoginRequest) GetRedirectUri() string {
+func (x *BeginSSOLoginRequest) GetRedirectUri() string {
 	if x != nil {
 		return x.RedirectUri
 	}
 	return ""
 }
 
-// BeginCompanyLoginResponse is a new attempt to log in.
-type BeginCompanyLoginResponse struct {
+// BeginSSOLoginResponse is a new attempt to log in.
+type BeginSSOLoginResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The provider's login page, where the browser goes.
 	Url string `protobuf:"bytes,1,opt,name=url,proto3" json:"url,omitempty"`
@@ -6880,20 +6880,20 @@ type BeginCompanyLoginResponse struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *BeginCompanyLoginResponse) Reset() {
-	*x = BeginCompanyLoginResponse{}
+func (x *BeginSSOLoginResponse) Reset() {
+	*x = BeginSSOLoginResponse{}
 	mi := &file_parley_v1_chat_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *BeginCompanyLoginResponse) String() string {
+func (x *BeginSSOLoginResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*BeginCompanyLoginResponse) ProtoMessage() {}
+func (*BeginSSOLoginResponse) ProtoMessage() {}
 
-func (x *BeginCompanyLoginResponse) ProtoReflect() protoreflect.Message {
+func (x *BeginSSOLoginResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_parley_v1_chat_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -6905,45 +6905,45 @@ func (x *BeginCompanyLoginResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use BeginCompanyLoginResponse.ProtoReflect.Descriptor instead.
-func (*BeginCompanyLoginResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use BeginSSOLoginResponse.ProtoReflect.Descriptor instead.
+func (*BeginSSOLoginResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{100}
 }
 
-func (x *BeginCompanyLoginResponse) GetUrl() string {
+func (x *BeginSSOLoginResponse) GetUrl() string {
 	if x != nil {
 		return x.Url
 	}
 	return ""
 }
 
-func (x *BeginCompanyLoginResponse) GetState() string {
+func (x *BeginSSOLoginResponse) GetState() string {
 	if x != nil {
 		return x.State
 	}
 	return ""
 }
 
-func (x *BeginCompanyLoginResponse) GetVerifier() string {
+func (x *BeginSSOLoginResponse) GetVerifier() string {
 	if x != nil {
 		return x.Verifier
 	}
 	return ""
 }
 
-func (x *BeginCompanyLoginResponse) GetRedirectUris() []string {
+func (x *BeginSSOLoginResponse) GetRedirectUris() []string {
 	if x != nil {
 		return x.RedirectUris
 	}
 	return nil
 }
 
-// FinishCompanyLoginRequest has the provider's answer.
-type FinishCompanyLoginRequest struct {
+// FinishSSOLoginRequest has the provider's answer.
+type FinishSSOLoginRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As in BeginCompanyLoginRequest.
+	// As in BeginSSOLoginRequest.
 	RedirectUri string `protobuf:"bytes,1,opt,name=redirect_uri,json=redirectUri,proto3" json:"redirect_uri,omitempty"`
-	// As in BeginCompanyLoginResponse.
+	// As in BeginSSOLoginResponse.
 	Verifier string `protobuf:"bytes,2,opt,name=verifier,proto3" json:"verifier,omitempty"`
 	// The parameter "code" that the provider has added to the redirect URI.
 	Code string `protobuf:"bytes,3,opt,name=code,proto3" json:"code,omitempty"`
@@ -6953,20 +6953,20 @@ type FinishCompanyLoginRequest struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *FinishCompanyLoginRequest) Reset() {
-	*x = FinishCompanyLoginRequest{}
+func (x *FinishSSOLoginRequest) Reset() {
+	*x = FinishSSOLoginRequest{}
 	mi := &file_parley_v1_chat_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *FinishCompanyLoginRequest) String() string {
+func (x *FinishSSOLoginRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*FinishCompanyLoginRequest) ProtoMessage() {}
+func (*FinishSSOLoginRequest) ProtoMessage() {}
 
-func (x *FinishCompanyLoginRequest) ProtoReflect() protoreflect.Message {
+func (x *FinishSSOLoginRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_parley_v1_chat_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -6978,43 +6978,43 @@ func (x *FinishCompanyLoginRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use FinishCompanyLoginRequest.ProtoReflect.Descriptor instead.
-func (*FinishCompanyLoginRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use FinishSSOLoginRequest.ProtoReflect.Descriptor instead.
+func (*FinishSSOLoginRequest) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{101}
 }
 
-func (x *FinishCompanyLoginRequest) GetRedirectUri() string {
+func (x *FinishSSOLoginRequest) GetRedirectUri() string {
 	if x != nil {
 		return x.RedirectUri
 	}
 	return ""
 }
 
-func (x *FinishCompanyLoginRequest) GetVerifier() string {
+func (x *FinishSSOLoginRequest) GetVerifier() string {
 	if x != nil {
 		return x.Verifier
 	}
 	return ""
 }
 
-func (x *FinishCompanyLoginRequest) GetCode() string {
+func (x *FinishSSOLoginRequest) GetCode() string {
 	if x != nil {
 		return x.Code
 	}
 	return ""
 }
 
-func (x *FinishCompanyLoginRequest) GetState() string {
+func (x *FinishSSOLoginRequest) GetState() string {
 	if x != nil {
 		return x.State
 	}
 	return ""
 }
 
-// FinishCompanyLoginResponse says who has logged in at the provider.
-type FinishCompanyLoginResponse struct {
+// FinishSSOLoginResponse says who has logged in at the provider.
+type FinishSSOLoginResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A secret for CompanyLogin and LinkCompanyLogin, which every node accepts for 10 minutes.
+	// A secret for SSOLogin and LinkSSOIdentity, which every node accepts for 10 minutes.
 	Proof string `protobuf:"bytes,1,opt,name=proof,proto3" json:"proof,omitempty"`
 	// The person's email address. Empty if the provider has verified none.
 	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
@@ -7026,20 +7026,20 @@ type FinishCompanyLoginResponse struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *FinishCompanyLoginResponse) Reset() {
-	*x = FinishCompanyLoginResponse{}
+func (x *FinishSSOLoginResponse) Reset() {
+	*x = FinishSSOLoginResponse{}
 	mi := &file_parley_v1_chat_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *FinishCompanyLoginResponse) String() string {
+func (x *FinishSSOLoginResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*FinishCompanyLoginResponse) ProtoMessage() {}
+func (*FinishSSOLoginResponse) ProtoMessage() {}
 
-func (x *FinishCompanyLoginResponse) ProtoReflect() protoreflect.Message {
+func (x *FinishSSOLoginResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_parley_v1_chat_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -7051,43 +7051,43 @@ func (x *FinishCompanyLoginResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use FinishCompanyLoginResponse.ProtoReflect.Descriptor instead.
-func (*FinishCompanyLoginResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use FinishSSOLoginResponse.ProtoReflect.Descriptor instead.
+func (*FinishSSOLoginResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{102}
 }
 
-func (x *FinishCompanyLoginResponse) GetProof() string {
+func (x *FinishSSOLoginResponse) GetProof() string {
 	if x != nil {
 		return x.Proof
 	}
 	return ""
 }
 
-func (x *FinishCompanyLoginResponse) GetAddress() string {
+func (x *FinishSSOLoginResponse) GetAddress() string {
 	if x != nil {
 		return x.Address
 	}
 	return ""
 }
 
-func (x *FinishCompanyLoginResponse) GetUser() string {
+func (x *FinishSSOLoginResponse) GetUser() string {
 	if x != nil {
 		return x.User
 	}
 	return ""
 }
 
-func (x *FinishCompanyLoginResponse) GetSuggestedName() string {
+func (x *FinishSSOLoginResponse) GetSuggestedName() string {
 	if x != nil {
 		return x.SuggestedName
 	}
 	return ""
 }
 
-// CompanyLoginRequest names a person.
-type CompanyLoginRequest struct {
+// SSOLoginRequest names a person.
+type SSOLoginRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As in FinishCompanyLoginResponse.
+	// As in FinishSSOLoginResponse.
 	Proof string `protobuf:"bytes,1,opt,name=proof,proto3" json:"proof,omitempty"`
 	// The name of the user to create. It is ignored if the person has a user.
 	NewUser       string `protobuf:"bytes,2,opt,name=new_user,json=newUser,proto3" json:"new_user,omitempty"`
@@ -7095,20 +7095,20 @@ type CompanyLoginRequest struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *CompanyLoginRequest) Reset() {
-	*x = CompanyLoginRequest{}
+func (x *SSOLoginRequest) Reset() {
+	*x = SSOLoginRequest{}
 	mi := &file_parley_v1_chat_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *CompanyLoginRequest) String() string {
+func (x *SSOLoginRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*CompanyLoginRequest) ProtoMessage() {}
+func (*SSOLoginRequest) ProtoMessage() {}
 
-func (x *CompanyLoginRequest) ProtoReflect() protoreflect.Message {
+func (x *SSOLoginRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_parley_v1_chat_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -7120,27 +7120,27 @@ func (x *CompanyLoginRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use CompanyLoginRequest.ProtoReflect.Descriptor instead.
-func (*CompanyLoginRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use SSOLoginRequest.ProtoReflect.Descriptor instead.
+func (*SSOLoginRequest) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{103}
 }
 
-func (x *CompanyLoginRequest) GetProof() string {
+func (x *SSOLoginRequest) GetProof() string {
 	if x != nil {
 		return x.Proof
 	}
 	return ""
 }
 
-func (x *CompanyLoginRequest) GetNewUser() string {
+func (x *SSOLoginRequest) GetNewUser() string {
 	if x != nil {
 		return x.NewUser
 	}
 	return ""
 }
 
-// CompanyLoginResponse is a short login.
-type CompanyLoginResponse struct {
+// SSOLoginResponse is a short login.
+type SSOLoginResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The person's user.
 	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
@@ -7152,20 +7152,20 @@ type CompanyLoginResponse struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *CompanyLoginResponse) Reset() {
-	*x = CompanyLoginResponse{}
+func (x *SSOLoginResponse) Reset() {
+	*x = SSOLoginResponse{}
 	mi := &file_parley_v1_chat_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *CompanyLoginResponse) String() string {
+func (x *SSOLoginResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*CompanyLoginResponse) ProtoMessage() {}
+func (*SSOLoginResponse) ProtoMessage() {}
 
-func (x *CompanyLoginResponse) ProtoReflect() protoreflect.Message {
+func (x *SSOLoginResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_parley_v1_chat_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -7177,57 +7177,57 @@ func (x *CompanyLoginResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use CompanyLoginResponse.ProtoReflect.Descriptor instead.
-func (*CompanyLoginResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use SSOLoginResponse.ProtoReflect.Descriptor instead.
+func (*SSOLoginResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{104}
 }
 
-func (x *CompanyLoginResponse) GetUser() string {
+func (x *SSOLoginResponse) GetUser() string {
 	if x != nil {
 		return x.User
 	}
 	return ""
 }
 
-func (x *CompanyLoginResponse) GetTicket() string {
+func (x *SSOLoginResponse) GetTicket() string {
 	if x != nil {
 		return x.Ticket
 	}
 	return ""
 }
 
-func (x *CompanyLoginResponse) GetHasPassword() bool {
+func (x *SSOLoginResponse) GetHasPassword() bool {
 	if x != nil {
 		return x.HasPassword
 	}
 	return false
 }
 
-// LinkCompanyLoginRequest names a user and a person.
-type LinkCompanyLoginRequest struct {
+// LinkSSOIdentityRequest names a user and a person.
+type LinkSSOIdentityRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The user, who has logged in with the password.
 	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	// As in FinishCompanyLoginResponse.
+	// As in FinishSSOLoginResponse.
 	Proof         string `protobuf:"bytes,2,opt,name=proof,proto3" json:"proof,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *LinkCompanyLoginRequest) Reset() {
-	*x = LinkCompanyLoginRequest{}
+func (x *LinkSSOIdentityRequest) Reset() {
+	*x = LinkSSOIdentityRequest{}
 	mi := &file_parley_v1_chat_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *LinkCompanyLoginRequest) String() string {
+func (x *LinkSSOIdentityRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*LinkCompanyLoginRequest) ProtoMessage() {}
+func (*LinkSSOIdentityRequest) ProtoMessage() {}
 
-func (x *LinkCompanyLoginRequest) ProtoReflect() protoreflect.Message {
+func (x *LinkSSOIdentityRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_parley_v1_chat_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -7239,46 +7239,46 @@ func (x *LinkCompanyLoginRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use LinkCompanyLoginRequest.ProtoReflect.Descriptor instead.
-func (*LinkCompanyLoginRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use LinkSSOIdentityRequest.ProtoReflect.Descriptor instead.
+func (*LinkSSOIdentityRequest) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{105}
 }
 
-func (x *LinkCompanyLoginRequest) GetUser() string {
+func (x *LinkSSOIdentityRequest) GetUser() string {
 	if x != nil {
 		return x.User
 	}
 	return ""
 }
 
-func (x *LinkCompanyLoginRequest) GetProof() string {
+func (x *LinkSSOIdentityRequest) GetProof() string {
 	if x != nil {
 		return x.Proof
 	}
 	return ""
 }
 
-// LinkCompanyLoginResponse confirms the link.
-type LinkCompanyLoginResponse struct {
+// LinkSSOIdentityResponse confirms the link.
+type LinkSSOIdentityResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *LinkCompanyLoginResponse) Reset() {
-	*x = LinkCompanyLoginResponse{}
+func (x *LinkSSOIdentityResponse) Reset() {
+	*x = LinkSSOIdentityResponse{}
 	mi := &file_parley_v1_chat_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *LinkCompanyLoginResponse) String() string {
+func (x *LinkSSOIdentityResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*LinkCompanyLoginResponse) ProtoMessage() {}
+func (*LinkSSOIdentityResponse) ProtoMessage() {}
 
-func (x *LinkCompanyLoginResponse) ProtoReflect() protoreflect.Message {
+func (x *LinkSSOIdentityResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_parley_v1_chat_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -7290,8 +7290,8 @@ func (x *LinkCompanyLoginResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use LinkCompanyLoginResponse.ProtoReflect.Descriptor instead.
-func (*LinkCompanyLoginResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use LinkSSOIdentityResponse.ProtoReflect.Descriptor instead.
+func (*LinkSSOIdentityResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{106}
 }
 
@@ -7435,15 +7435,15 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x10GetTicketRequest\"+\n" +
 	"\x11GetTicketResponse\x12\x16\n" +
 	"\x06ticket\x18\x01 \x01(\tR\x06ticket\"\x12\n" +
-	"\x10GetPolicyRequest\"\x85\x02\n" +
+	"\x10GetPolicyRequest\"\xfd\x01\n" +
 	"\x11GetPolicyResponse\x12+\n" +
 	"\x11password_required\x18\x01 \x01(\bR\x10passwordRequired\x12/\n" +
 	"\x13invitation_required\x18\x02 \x01(\bR\x12invitationRequired\x12$\n" +
 	"\x0emax_body_bytes\x18\x03 \x01(\rR\fmaxBodyBytes\x12$\n" +
 	"\x0emax_file_bytes\x18\n" +
 	" \x01(\rR\fmaxFileBytes\x12!\n" +
-	"\fbrowser_push\x18\x04 \x01(\bR\vbrowserPush\x12#\n" +
-	"\rcompany_login\x18\x05 \x01(\tR\fcompanyLogin\"2\n" +
+	"\fbrowser_push\x18\x04 \x01(\bR\vbrowserPush\x12\x1b\n" +
+	"\tsso_login\x18\x05 \x01(\tR\bssoLogin\"2\n" +
 	"\x14ClusterStatusRequest\x12\x1a\n" +
 	"\bactivity\x18\x01 \x01(\bR\bactivity\"\xc6\x02\n" +
 	"\x15ClusterStatusResponse\x12\x12\n" +
@@ -7671,13 +7671,14 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x06_value\"\x14\n" +
 	"\x12SetProfileResponse\"'\n" +
 	"\x11GetProfileRequest\x12\x12\n" +
-	"\x04user\x18\x01 \x01(\tR\x04user\"\xc4\x02\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\"\xbc\x02\n" +
 	"\x12GetProfileResponse\x12>\n" +
 	"\x05items\x18\x01 \x03(\v2(.parley.v1.GetProfileResponse.ItemsEntryR\x05items\x12\x19\n" +
 	"\bpush_key\x18\x03 \x01(\tR\apushKey\x12+\n" +
 	"\adevices\x18\x04 \x03(\v2\x11.parley.v1.DeviceR\adevices\x12$\n" +
-	"\radministrator\x18\x05 \x01(\bR\radministrator\x12%\n" +
-	"\x0ecompany_linked\x18\x06 \x01(\bR\rcompanyLinked\x12\x1f\n" +
+	"\radministrator\x18\x05 \x01(\bR\radministrator\x12\x1d\n" +
+	"\n" +
+	"sso_linked\x18\x06 \x01(\bR\tssoLinked\x12\x1f\n" +
 	"\vno_password\x18\a \x01(\bR\n" +
 	"noPassword\x1a8\n" +
 	"\n" +
@@ -7741,7 +7742,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\"n\n" +
 	"\x14ListAccountsResponse\x12.\n" +
 	"\baccounts\x18\x01 \x03(\v2\x12.parley.v1.AccountR\baccounts\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xdb\x02\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xcb\x02\n" +
 	"\aAccount\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12$\n" +
 	"\radministrator\x18\x02 \x01(\bR\radministrator\x12\x1a\n" +
@@ -7749,9 +7750,11 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\fhas_password\x18\x04 \x01(\bR\vhasPassword\x12\x18\n" +
 	"\adevices\x18\x05 \x01(\rR\adevices\x12,\n" +
 	"\x12has_working_device\x18\x06 \x01(\bR\x10hasWorkingDevice\x12?\n" +
-	"\rreset_expires\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\fresetExpires\x12%\n" +
-	"\x0ecompany_linked\x18\b \x01(\bR\rcompanyLinked\x12'\n" +
-	"\x0fcompany_address\x18\t \x01(\tR\x0ecompanyAddress\"{\n" +
+	"\rreset_expires\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\fresetExpires\x12\x1d\n" +
+	"\n" +
+	"sso_linked\x18\b \x01(\bR\tssoLinked\x12\x1f\n" +
+	"\vsso_address\x18\t \x01(\tR\n" +
+	"ssoAddress\"{\n" +
 	"\x12SetDisabledRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1f\n" +
 	"\bdisabled\x18\x02 \x01(\bH\x00R\bdisabled\x88\x01\x01\x12#\n" +
@@ -7771,35 +7774,35 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x12!\n" +
 	"\fnew_password\x18\x03 \x01(\tR\vnewPassword\x12#\n" +
 	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x17\n" +
-	"\x15ResetPasswordResponse\"=\n" +
-	"\x18BeginCompanyLoginRequest\x12!\n" +
-	"\fredirect_uri\x18\x01 \x01(\tR\vredirectUri\"\x84\x01\n" +
-	"\x19BeginCompanyLoginResponse\x12\x10\n" +
+	"\x15ResetPasswordResponse\"9\n" +
+	"\x14BeginSSOLoginRequest\x12!\n" +
+	"\fredirect_uri\x18\x01 \x01(\tR\vredirectUri\"\x80\x01\n" +
+	"\x15BeginSSOLoginResponse\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x1a\n" +
 	"\bverifier\x18\x03 \x01(\tR\bverifier\x12#\n" +
-	"\rredirect_uris\x18\x04 \x03(\tR\fredirectUris\"\x84\x01\n" +
-	"\x19FinishCompanyLoginRequest\x12!\n" +
+	"\rredirect_uris\x18\x04 \x03(\tR\fredirectUris\"\x80\x01\n" +
+	"\x15FinishSSOLoginRequest\x12!\n" +
 	"\fredirect_uri\x18\x01 \x01(\tR\vredirectUri\x12\x1a\n" +
 	"\bverifier\x18\x02 \x01(\tR\bverifier\x12\x12\n" +
 	"\x04code\x18\x03 \x01(\tR\x04code\x12\x14\n" +
-	"\x05state\x18\x04 \x01(\tR\x05state\"\x87\x01\n" +
-	"\x1aFinishCompanyLoginResponse\x12\x14\n" +
+	"\x05state\x18\x04 \x01(\tR\x05state\"\x83\x01\n" +
+	"\x16FinishSSOLoginResponse\x12\x14\n" +
 	"\x05proof\x18\x01 \x01(\tR\x05proof\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04user\x18\x03 \x01(\tR\x04user\x12%\n" +
-	"\x0esuggested_name\x18\x04 \x01(\tR\rsuggestedName\"F\n" +
-	"\x13CompanyLoginRequest\x12\x14\n" +
+	"\x0esuggested_name\x18\x04 \x01(\tR\rsuggestedName\"B\n" +
+	"\x0fSSOLoginRequest\x12\x14\n" +
 	"\x05proof\x18\x01 \x01(\tR\x05proof\x12\x19\n" +
-	"\bnew_user\x18\x02 \x01(\tR\anewUser\"e\n" +
-	"\x14CompanyLoginResponse\x12\x12\n" +
+	"\bnew_user\x18\x02 \x01(\tR\anewUser\"a\n" +
+	"\x10SSOLoginResponse\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
 	"\x06ticket\x18\x02 \x01(\tR\x06ticket\x12!\n" +
-	"\fhas_password\x18\x03 \x01(\bR\vhasPassword\"C\n" +
-	"\x17LinkCompanyLoginRequest\x12\x12\n" +
+	"\fhas_password\x18\x03 \x01(\bR\vhasPassword\"B\n" +
+	"\x16LinkSSOIdentityRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x14\n" +
-	"\x05proof\x18\x02 \x01(\tR\x05proof\"\x1a\n" +
-	"\x18LinkCompanyLoginResponse*X\n" +
+	"\x05proof\x18\x02 \x01(\tR\x05proof\"\x19\n" +
+	"\x17LinkSSOIdentityResponse*X\n" +
 	"\x05Scope\x12\x15\n" +
 	"\x11SCOPE_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -7819,7 +7822,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x10ROOM_ROLE_MEMBER\x10\x03\x12\x15\n" +
 	"\x11ROOM_ROLE_SPEAKER\x10\x06\x12\x17\n" +
 	"\x13ROOM_ROLE_MODERATOR\x10\x04\x12\x13\n" +
-	"\x0fROOM_ROLE_OWNER\x10\x052\x92\x1b\n" +
+	"\x0fROOM_ROLE_OWNER\x10\x052\xeb\x1a\n" +
 	"\vChatService\x12I\n" +
 	"\n" +
 	"CreateUser\x12\x1c.parley.v1.CreateUserRequest\x1a\x1d.parley.v1.CreateUserResponse\x12I\n" +
@@ -7870,11 +7873,11 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\vSetDisabled\x12\x1d.parley.v1.SetDisabledRequest\x1a\x1e.parley.v1.SetDisabledResponse\x12^\n" +
 	"\x11EnableBrowserPush\x12#.parley.v1.EnableBrowserPushRequest\x1a$.parley.v1.EnableBrowserPushResponse\x12X\n" +
 	"\x0fCreateResetLink\x12!.parley.v1.CreateResetLinkRequest\x1a\".parley.v1.CreateResetLinkResponse\x12R\n" +
-	"\rResetPassword\x12\x1f.parley.v1.ResetPasswordRequest\x1a .parley.v1.ResetPasswordResponse\x12^\n" +
-	"\x11BeginCompanyLogin\x12#.parley.v1.BeginCompanyLoginRequest\x1a$.parley.v1.BeginCompanyLoginResponse\x12a\n" +
-	"\x12FinishCompanyLogin\x12$.parley.v1.FinishCompanyLoginRequest\x1a%.parley.v1.FinishCompanyLoginResponse\x12O\n" +
-	"\fCompanyLogin\x12\x1e.parley.v1.CompanyLoginRequest\x1a\x1f.parley.v1.CompanyLoginResponse\x12[\n" +
-	"\x10LinkCompanyLogin\x12\".parley.v1.LinkCompanyLoginRequest\x1a#.parley.v1.LinkCompanyLoginResponse\x12R\n" +
+	"\rResetPassword\x12\x1f.parley.v1.ResetPasswordRequest\x1a .parley.v1.ResetPasswordResponse\x12R\n" +
+	"\rBeginSSOLogin\x12\x1f.parley.v1.BeginSSOLoginRequest\x1a .parley.v1.BeginSSOLoginResponse\x12U\n" +
+	"\x0eFinishSSOLogin\x12 .parley.v1.FinishSSOLoginRequest\x1a!.parley.v1.FinishSSOLoginResponse\x12C\n" +
+	"\bSSOLogin\x12\x1a.parley.v1.SSOLoginRequest\x1a\x1b.parley.v1.SSOLoginResponse\x12X\n" +
+	"\x0fLinkSSOIdentity\x12!.parley.v1.LinkSSOIdentityRequest\x1a\".parley.v1.LinkSSOIdentityResponse\x12R\n" +
 	"\rClusterStatus\x12\x1f.parley.v1.ClusterStatusRequest\x1a .parley.v1.ClusterStatusResponseB6Z4github.com/parley-chat/parley/api/parley/v1;parleyv1b\x06proto3"
 
 var (
@@ -7892,121 +7895,121 @@ func file_parley_v1_chat_proto_rawDescGZIP() []byte {
 var file_parley_v1_chat_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
 var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 111)
 var file_parley_v1_chat_proto_goTypes = []any{
-	(Scope)(0),                         // 0: parley.v1.Scope
-	(Role)(0),                          // 1: parley.v1.Role
-	(RoomRole)(0),                      // 2: parley.v1.RoomRole
-	(*Once)(nil),                       // 3: parley.v1.Once
-	(*Message)(nil),                    // 4: parley.v1.Message
-	(*CreateUserRequest)(nil),          // 5: parley.v1.CreateUserRequest
-	(*CreateUserResponse)(nil),         // 6: parley.v1.CreateUserResponse
-	(*DeleteUserRequest)(nil),          // 7: parley.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),         // 8: parley.v1.DeleteUserResponse
-	(*ListUsersRequest)(nil),           // 9: parley.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),          // 10: parley.v1.ListUsersResponse
-	(*SendRequest)(nil),                // 11: parley.v1.SendRequest
-	(*SendResponse)(nil),               // 12: parley.v1.SendResponse
-	(*InboxRequest)(nil),               // 13: parley.v1.InboxRequest
-	(*InboxResponse)(nil),              // 14: parley.v1.InboxResponse
-	(*AckRequest)(nil),                 // 15: parley.v1.AckRequest
-	(*AckResponse)(nil),                // 16: parley.v1.AckResponse
-	(*WatchRequest)(nil),               // 17: parley.v1.WatchRequest
-	(*WatchResponse)(nil),              // 18: parley.v1.WatchResponse
-	(*Event)(nil),                      // 19: parley.v1.Event
-	(*OpenSessionRequest)(nil),         // 20: parley.v1.OpenSessionRequest
-	(*OpenSessionResponse)(nil),        // 21: parley.v1.OpenSessionResponse
-	(*SetPasswordRequest)(nil),         // 22: parley.v1.SetPasswordRequest
-	(*SetPasswordResponse)(nil),        // 23: parley.v1.SetPasswordResponse
-	(*IssueTokenRequest)(nil),          // 24: parley.v1.IssueTokenRequest
-	(*IssueTokenResponse)(nil),         // 25: parley.v1.IssueTokenResponse
-	(*Token)(nil),                      // 26: parley.v1.Token
-	(*ListTokensRequest)(nil),          // 27: parley.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),         // 28: parley.v1.ListTokensResponse
-	(*RevokeTokenRequest)(nil),         // 29: parley.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),        // 30: parley.v1.RevokeTokenResponse
-	(*GetTicketRequest)(nil),           // 31: parley.v1.GetTicketRequest
-	(*GetTicketResponse)(nil),          // 32: parley.v1.GetTicketResponse
-	(*GetPolicyRequest)(nil),           // 33: parley.v1.GetPolicyRequest
-	(*GetPolicyResponse)(nil),          // 34: parley.v1.GetPolicyResponse
-	(*ClusterStatusRequest)(nil),       // 35: parley.v1.ClusterStatusRequest
-	(*ClusterStatusResponse)(nil),      // 36: parley.v1.ClusterStatusResponse
-	(*RoundTrip)(nil),                  // 37: parley.v1.RoundTrip
-	(*Election)(nil),                   // 38: parley.v1.Election
-	(*Member)(nil),                     // 39: parley.v1.Member
-	(*RoomSettings)(nil),               // 40: parley.v1.RoomSettings
-	(*RoomMember)(nil),                 // 41: parley.v1.RoomMember
-	(*CreateRoomRequest)(nil),          // 42: parley.v1.CreateRoomRequest
-	(*CreateRoomResponse)(nil),         // 43: parley.v1.CreateRoomResponse
-	(*RoomChange)(nil),                 // 44: parley.v1.RoomChange
-	(*SetRoomRequest)(nil),             // 45: parley.v1.SetRoomRequest
-	(*SetRoomResponse)(nil),            // 46: parley.v1.SetRoomResponse
-	(*DeleteRoomRequest)(nil),          // 47: parley.v1.DeleteRoomRequest
-	(*DeleteRoomResponse)(nil),         // 48: parley.v1.DeleteRoomResponse
-	(*SetRoleRequest)(nil),             // 49: parley.v1.SetRoleRequest
-	(*SetRoleResponse)(nil),            // 50: parley.v1.SetRoleResponse
-	(*ListRoomsRequest)(nil),           // 51: parley.v1.ListRoomsRequest
-	(*ListRoomsResponse)(nil),          // 52: parley.v1.ListRoomsResponse
-	(*RoomSummary)(nil),                // 53: parley.v1.RoomSummary
-	(*GetRoomRequest)(nil),             // 54: parley.v1.GetRoomRequest
-	(*GetRoomResponse)(nil),            // 55: parley.v1.GetRoomResponse
-	(*HistoryRequest)(nil),             // 56: parley.v1.HistoryRequest
-	(*HistoryResponse)(nil),            // 57: parley.v1.HistoryResponse
-	(*ListConversationsRequest)(nil),   // 58: parley.v1.ListConversationsRequest
-	(*Conversation)(nil),               // 59: parley.v1.Conversation
-	(*ListConversationsResponse)(nil),  // 60: parley.v1.ListConversationsResponse
-	(*MarkRequest)(nil),                // 61: parley.v1.MarkRequest
-	(*MarkResponse)(nil),               // 62: parley.v1.MarkResponse
-	(*Report)(nil),                     // 63: parley.v1.Report
-	(*Recipient)(nil),                  // 64: parley.v1.Recipient
-	(*GetReportRequest)(nil),           // 65: parley.v1.GetReportRequest
-	(*GetReportResponse)(nil),          // 66: parley.v1.GetReportResponse
-	(*PreviewReportRequest)(nil),       // 67: parley.v1.PreviewReportRequest
-	(*PreviewReportResponse)(nil),      // 68: parley.v1.PreviewReportResponse
-	(*ListUrgentRequest)(nil),          // 69: parley.v1.ListUrgentRequest
-	(*ListUrgentResponse)(nil),         // 70: parley.v1.ListUrgentResponse
-	(*GetPresenceRequest)(nil),         // 71: parley.v1.GetPresenceRequest
-	(*GetPresenceResponse)(nil),        // 72: parley.v1.GetPresenceResponse
-	(*SetProfileRequest)(nil),          // 73: parley.v1.SetProfileRequest
-	(*SetProfileResponse)(nil),         // 74: parley.v1.SetProfileResponse
-	(*GetProfileRequest)(nil),          // 75: parley.v1.GetProfileRequest
-	(*GetProfileResponse)(nil),         // 76: parley.v1.GetProfileResponse
-	(*Device)(nil),                     // 77: parley.v1.Device
-	(*ConfirmByLinkRequest)(nil),       // 78: parley.v1.ConfirmByLinkRequest
-	(*ConfirmByLinkResponse)(nil),      // 79: parley.v1.ConfirmByLinkResponse
-	(*TestDeviceRequest)(nil),          // 80: parley.v1.TestDeviceRequest
-	(*TestDeviceResponse)(nil),         // 81: parley.v1.TestDeviceResponse
-	(*SearchRequest)(nil),              // 82: parley.v1.SearchRequest
-	(*SearchResponse)(nil),             // 83: parley.v1.SearchResponse
-	(*CreateInvitationRequest)(nil),    // 84: parley.v1.CreateInvitationRequest
-	(*CreateInvitationResponse)(nil),   // 85: parley.v1.CreateInvitationResponse
-	(*ListInvitationsRequest)(nil),     // 86: parley.v1.ListInvitationsRequest
-	(*ListInvitationsResponse)(nil),    // 87: parley.v1.ListInvitationsResponse
-	(*Invitation)(nil),                 // 88: parley.v1.Invitation
-	(*RevokeInvitationRequest)(nil),    // 89: parley.v1.RevokeInvitationRequest
-	(*RevokeInvitationResponse)(nil),   // 90: parley.v1.RevokeInvitationResponse
-	(*ListAccountsRequest)(nil),        // 91: parley.v1.ListAccountsRequest
-	(*ListAccountsResponse)(nil),       // 92: parley.v1.ListAccountsResponse
-	(*Account)(nil),                    // 93: parley.v1.Account
-	(*SetDisabledRequest)(nil),         // 94: parley.v1.SetDisabledRequest
-	(*SetDisabledResponse)(nil),        // 95: parley.v1.SetDisabledResponse
-	(*EnableBrowserPushRequest)(nil),   // 96: parley.v1.EnableBrowserPushRequest
-	(*EnableBrowserPushResponse)(nil),  // 97: parley.v1.EnableBrowserPushResponse
-	(*CreateResetLinkRequest)(nil),     // 98: parley.v1.CreateResetLinkRequest
-	(*CreateResetLinkResponse)(nil),    // 99: parley.v1.CreateResetLinkResponse
-	(*ResetPasswordRequest)(nil),       // 100: parley.v1.ResetPasswordRequest
-	(*ResetPasswordResponse)(nil),      // 101: parley.v1.ResetPasswordResponse
-	(*BeginCompanyLoginRequest)(nil),   // 102: parley.v1.BeginCompanyLoginRequest
-	(*BeginCompanyLoginResponse)(nil),  // 103: parley.v1.BeginCompanyLoginResponse
-	(*FinishCompanyLoginRequest)(nil),  // 104: parley.v1.FinishCompanyLoginRequest
-	(*FinishCompanyLoginResponse)(nil), // 105: parley.v1.FinishCompanyLoginResponse
-	(*CompanyLoginRequest)(nil),        // 106: parley.v1.CompanyLoginRequest
-	(*CompanyLoginResponse)(nil),       // 107: parley.v1.CompanyLoginResponse
-	(*LinkCompanyLoginRequest)(nil),    // 108: parley.v1.LinkCompanyLoginRequest
-	(*LinkCompanyLoginResponse)(nil),   // 109: parley.v1.LinkCompanyLoginResponse
-	nil,                                // 110: parley.v1.Message.AttributesEntry
-	nil,                                // 111: parley.v1.SendRequest.AttributesEntry
-	nil,                                // 112: parley.v1.Report.CountsEntry
-	nil,                                // 113: parley.v1.GetProfileResponse.ItemsEntry
-	(*timestamppb.Timestamp)(nil),      // 114: google.protobuf.Timestamp
+	(Scope)(0),                        // 0: parley.v1.Scope
+	(Role)(0),                         // 1: parley.v1.Role
+	(RoomRole)(0),                     // 2: parley.v1.RoomRole
+	(*Once)(nil),                      // 3: parley.v1.Once
+	(*Message)(nil),                   // 4: parley.v1.Message
+	(*CreateUserRequest)(nil),         // 5: parley.v1.CreateUserRequest
+	(*CreateUserResponse)(nil),        // 6: parley.v1.CreateUserResponse
+	(*DeleteUserRequest)(nil),         // 7: parley.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),        // 8: parley.v1.DeleteUserResponse
+	(*ListUsersRequest)(nil),          // 9: parley.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),         // 10: parley.v1.ListUsersResponse
+	(*SendRequest)(nil),               // 11: parley.v1.SendRequest
+	(*SendResponse)(nil),              // 12: parley.v1.SendResponse
+	(*InboxRequest)(nil),              // 13: parley.v1.InboxRequest
+	(*InboxResponse)(nil),             // 14: parley.v1.InboxResponse
+	(*AckRequest)(nil),                // 15: parley.v1.AckRequest
+	(*AckResponse)(nil),               // 16: parley.v1.AckResponse
+	(*WatchRequest)(nil),              // 17: parley.v1.WatchRequest
+	(*WatchResponse)(nil),             // 18: parley.v1.WatchResponse
+	(*Event)(nil),                     // 19: parley.v1.Event
+	(*OpenSessionRequest)(nil),        // 20: parley.v1.OpenSessionRequest
+	(*OpenSessionResponse)(nil),       // 21: parley.v1.OpenSessionResponse
+	(*SetPasswordRequest)(nil),        // 22: parley.v1.SetPasswordRequest
+	(*SetPasswordResponse)(nil),       // 23: parley.v1.SetPasswordResponse
+	(*IssueTokenRequest)(nil),         // 24: parley.v1.IssueTokenRequest
+	(*IssueTokenResponse)(nil),        // 25: parley.v1.IssueTokenResponse
+	(*Token)(nil),                     // 26: parley.v1.Token
+	(*ListTokensRequest)(nil),         // 27: parley.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),        // 28: parley.v1.ListTokensResponse
+	(*RevokeTokenRequest)(nil),        // 29: parley.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),       // 30: parley.v1.RevokeTokenResponse
+	(*GetTicketRequest)(nil),          // 31: parley.v1.GetTicketRequest
+	(*GetTicketResponse)(nil),         // 32: parley.v1.GetTicketResponse
+	(*GetPolicyRequest)(nil),          // 33: parley.v1.GetPolicyRequest
+	(*GetPolicyResponse)(nil),         // 34: parley.v1.GetPolicyResponse
+	(*ClusterStatusRequest)(nil),      // 35: parley.v1.ClusterStatusRequest
+	(*ClusterStatusResponse)(nil),     // 36: parley.v1.ClusterStatusResponse
+	(*RoundTrip)(nil),                 // 37: parley.v1.RoundTrip
+	(*Election)(nil),                  // 38: parley.v1.Election
+	(*Member)(nil),                    // 39: parley.v1.Member
+	(*RoomSettings)(nil),              // 40: parley.v1.RoomSettings
+	(*RoomMember)(nil),                // 41: parley.v1.RoomMember
+	(*CreateRoomRequest)(nil),         // 42: parley.v1.CreateRoomRequest
+	(*CreateRoomResponse)(nil),        // 43: parley.v1.CreateRoomResponse
+	(*RoomChange)(nil),                // 44: parley.v1.RoomChange
+	(*SetRoomRequest)(nil),            // 45: parley.v1.SetRoomRequest
+	(*SetRoomResponse)(nil),           // 46: parley.v1.SetRoomResponse
+	(*DeleteRoomRequest)(nil),         // 47: parley.v1.DeleteRoomRequest
+	(*DeleteRoomResponse)(nil),        // 48: parley.v1.DeleteRoomResponse
+	(*SetRoleRequest)(nil),            // 49: parley.v1.SetRoleRequest
+	(*SetRoleResponse)(nil),           // 50: parley.v1.SetRoleResponse
+	(*ListRoomsRequest)(nil),          // 51: parley.v1.ListRoomsRequest
+	(*ListRoomsResponse)(nil),         // 52: parley.v1.ListRoomsResponse
+	(*RoomSummary)(nil),               // 53: parley.v1.RoomSummary
+	(*GetRoomRequest)(nil),            // 54: parley.v1.GetRoomRequest
+	(*GetRoomResponse)(nil),           // 55: parley.v1.GetRoomResponse
+	(*HistoryRequest)(nil),            // 56: parley.v1.HistoryRequest
+	(*HistoryResponse)(nil),           // 57: parley.v1.HistoryResponse
+	(*ListConversationsRequest)(nil),  // 58: parley.v1.ListConversationsRequest
+	(*Conversation)(nil),              // 59: parley.v1.Conversation
+	(*ListConversationsResponse)(nil), // 60: parley.v1.ListConversationsResponse
+	(*MarkRequest)(nil),               // 61: parley.v1.MarkRequest
+	(*MarkResponse)(nil),              // 62: parley.v1.MarkResponse
+	(*Report)(nil),                    // 63: parley.v1.Report
+	(*Recipient)(nil),                 // 64: parley.v1.Recipient
+	(*GetReportRequest)(nil),          // 65: parley.v1.GetReportRequest
+	(*GetReportResponse)(nil),         // 66: parley.v1.GetReportResponse
+	(*PreviewReportRequest)(nil),      // 67: parley.v1.PreviewReportRequest
+	(*PreviewReportResponse)(nil),     // 68: parley.v1.PreviewReportResponse
+	(*ListUrgentRequest)(nil),         // 69: parley.v1.ListUrgentRequest
+	(*ListUrgentResponse)(nil),        // 70: parley.v1.ListUrgentResponse
+	(*GetPresenceRequest)(nil),        // 71: parley.v1.GetPresenceRequest
+	(*GetPresenceResponse)(nil),       // 72: parley.v1.GetPresenceResponse
+	(*SetProfileRequest)(nil),         // 73: parley.v1.SetProfileRequest
+	(*SetProfileResponse)(nil),        // 74: parley.v1.SetProfileResponse
+	(*GetProfileRequest)(nil),         // 75: parley.v1.GetProfileRequest
+	(*GetProfileResponse)(nil),        // 76: parley.v1.GetProfileResponse
+	(*Device)(nil),                    // 77: parley.v1.Device
+	(*ConfirmByLinkRequest)(nil),      // 78: parley.v1.ConfirmByLinkRequest
+	(*ConfirmByLinkResponse)(nil),     // 79: parley.v1.ConfirmByLinkResponse
+	(*TestDeviceRequest)(nil),         // 80: parley.v1.TestDeviceRequest
+	(*TestDeviceResponse)(nil),        // 81: parley.v1.TestDeviceResponse
+	(*SearchRequest)(nil),             // 82: parley.v1.SearchRequest
+	(*SearchResponse)(nil),            // 83: parley.v1.SearchResponse
+	(*CreateInvitationRequest)(nil),   // 84: parley.v1.CreateInvitationRequest
+	(*CreateInvitationResponse)(nil),  // 85: parley.v1.CreateInvitationResponse
+	(*ListInvitationsRequest)(nil),    // 86: parley.v1.ListInvitationsRequest
+	(*ListInvitationsResponse)(nil),   // 87: parley.v1.ListInvitationsResponse
+	(*Invitation)(nil),                // 88: parley.v1.Invitation
+	(*RevokeInvitationRequest)(nil),   // 89: parley.v1.RevokeInvitationRequest
+	(*RevokeInvitationResponse)(nil),  // 90: parley.v1.RevokeInvitationResponse
+	(*ListAccountsRequest)(nil),       // 91: parley.v1.ListAccountsRequest
+	(*ListAccountsResponse)(nil),      // 92: parley.v1.ListAccountsResponse
+	(*Account)(nil),                   // 93: parley.v1.Account
+	(*SetDisabledRequest)(nil),        // 94: parley.v1.SetDisabledRequest
+	(*SetDisabledResponse)(nil),       // 95: parley.v1.SetDisabledResponse
+	(*EnableBrowserPushRequest)(nil),  // 96: parley.v1.EnableBrowserPushRequest
+	(*EnableBrowserPushResponse)(nil), // 97: parley.v1.EnableBrowserPushResponse
+	(*CreateResetLinkRequest)(nil),    // 98: parley.v1.CreateResetLinkRequest
+	(*CreateResetLinkResponse)(nil),   // 99: parley.v1.CreateResetLinkResponse
+	(*ResetPasswordRequest)(nil),      // 100: parley.v1.ResetPasswordRequest
+	(*ResetPasswordResponse)(nil),     // 101: parley.v1.ResetPasswordResponse
+	(*BeginSSOLoginRequest)(nil),      // 102: parley.v1.BeginSSOLoginRequest
+	(*BeginSSOLoginResponse)(nil),     // 103: parley.v1.BeginSSOLoginResponse
+	(*FinishSSOLoginRequest)(nil),     // 104: parley.v1.FinishSSOLoginRequest
+	(*FinishSSOLoginResponse)(nil),    // 105: parley.v1.FinishSSOLoginResponse
+	(*SSOLoginRequest)(nil),           // 106: parley.v1.SSOLoginRequest
+	(*SSOLoginResponse)(nil),          // 107: parley.v1.SSOLoginResponse
+	(*LinkSSOIdentityRequest)(nil),    // 108: parley.v1.LinkSSOIdentityRequest
+	(*LinkSSOIdentityResponse)(nil),   // 109: parley.v1.LinkSSOIdentityResponse
+	nil,                               // 110: parley.v1.Message.AttributesEntry
+	nil,                               // 111: parley.v1.SendRequest.AttributesEntry
+	nil,                               // 112: parley.v1.Report.CountsEntry
+	nil,                               // 113: parley.v1.GetProfileResponse.ItemsEntry
+	(*timestamppb.Timestamp)(nil),     // 114: google.protobuf.Timestamp
 }
 var file_parley_v1_chat_proto_depIdxs = []int32{
 	114, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
@@ -8110,10 +8113,10 @@ var file_parley_v1_chat_proto_depIdxs = []int32{
 	96,  // 98: parley.v1.ChatService.EnableBrowserPush:input_type -> parley.v1.EnableBrowserPushRequest
 	98,  // 99: parley.v1.ChatService.CreateResetLink:input_type -> parley.v1.CreateResetLinkRequest
 	100, // 100: parley.v1.ChatService.ResetPassword:input_type -> parley.v1.ResetPasswordRequest
-	102, // 101: parley.v1.ChatService.BeginCompanyLogin:input_type -> parley.v1.BeginCompanyLoginRequest
-	104, // 102: parley.v1.ChatService.FinishCompanyLogin:input_type -> parley.v1.FinishCompanyLoginRequest
-	106, // 103: parley.v1.ChatService.CompanyLogin:input_type -> parley.v1.CompanyLoginRequest
-	108, // 104: parley.v1.ChatService.LinkCompanyLogin:input_type -> parley.v1.LinkCompanyLoginRequest
+	102, // 101: parley.v1.ChatService.BeginSSOLogin:input_type -> parley.v1.BeginSSOLoginRequest
+	104, // 102: parley.v1.ChatService.FinishSSOLogin:input_type -> parley.v1.FinishSSOLoginRequest
+	106, // 103: parley.v1.ChatService.SSOLogin:input_type -> parley.v1.SSOLoginRequest
+	108, // 104: parley.v1.ChatService.LinkSSOIdentity:input_type -> parley.v1.LinkSSOIdentityRequest
 	35,  // 105: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
 	6,   // 106: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
 	8,   // 107: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
@@ -8155,10 +8158,10 @@ var file_parley_v1_chat_proto_depIdxs = []int32{
 	97,  // 143: parley.v1.ChatService.EnableBrowserPush:output_type -> parley.v1.EnableBrowserPushResponse
 	99,  // 144: parley.v1.ChatService.CreateResetLink:output_type -> parley.v1.CreateResetLinkResponse
 	101, // 145: parley.v1.ChatService.ResetPassword:output_type -> parley.v1.ResetPasswordResponse
-	103, // 146: parley.v1.ChatService.BeginCompanyLogin:output_type -> parley.v1.BeginCompanyLoginResponse
-	105, // 147: parley.v1.ChatService.FinishCompanyLogin:output_type -> parley.v1.FinishCompanyLoginResponse
-	107, // 148: parley.v1.ChatService.CompanyLogin:output_type -> parley.v1.CompanyLoginResponse
-	109, // 149: parley.v1.ChatService.LinkCompanyLogin:output_type -> parley.v1.LinkCompanyLoginResponse
+	103, // 146: parley.v1.ChatService.BeginSSOLogin:output_type -> parley.v1.BeginSSOLoginResponse
+	105, // 147: parley.v1.ChatService.FinishSSOLogin:output_type -> parley.v1.FinishSSOLoginResponse
+	107, // 148: parley.v1.ChatService.SSOLogin:output_type -> parley.v1.SSOLoginResponse
+	109, // 149: parley.v1.ChatService.LinkSSOIdentity:output_type -> parley.v1.LinkSSOIdentityResponse
 	36,  // 150: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
 	106, // [106:151] is the sub-list for method output_type
 	61,  // [61:106] is the sub-list for method input_type

@@ -115,51 +115,51 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	ChatService_CreateUser_FullMethodName         = "/parley.v1.ChatService/CreateUser"
-	ChatService_DeleteUser_FullMethodName         = "/parley.v1.ChatService/DeleteUser"
-	ChatService_ListUsers_FullMethodName          = "/parley.v1.ChatService/ListUsers"
-	ChatService_Send_FullMethodName               = "/parley.v1.ChatService/Send"
-	ChatService_Inbox_FullMethodName              = "/parley.v1.ChatService/Inbox"
-	ChatService_Ack_FullMethodName                = "/parley.v1.ChatService/Ack"
-	ChatService_Watch_FullMethodName              = "/parley.v1.ChatService/Watch"
-	ChatService_OpenSession_FullMethodName        = "/parley.v1.ChatService/OpenSession"
-	ChatService_SetPassword_FullMethodName        = "/parley.v1.ChatService/SetPassword"
-	ChatService_IssueToken_FullMethodName         = "/parley.v1.ChatService/IssueToken"
-	ChatService_ListTokens_FullMethodName         = "/parley.v1.ChatService/ListTokens"
-	ChatService_RevokeToken_FullMethodName        = "/parley.v1.ChatService/RevokeToken"
-	ChatService_GetTicket_FullMethodName          = "/parley.v1.ChatService/GetTicket"
-	ChatService_GetPolicy_FullMethodName          = "/parley.v1.ChatService/GetPolicy"
-	ChatService_CreateRoom_FullMethodName         = "/parley.v1.ChatService/CreateRoom"
-	ChatService_SetRoom_FullMethodName            = "/parley.v1.ChatService/SetRoom"
-	ChatService_DeleteRoom_FullMethodName         = "/parley.v1.ChatService/DeleteRoom"
-	ChatService_SetRole_FullMethodName            = "/parley.v1.ChatService/SetRole"
-	ChatService_ListRooms_FullMethodName          = "/parley.v1.ChatService/ListRooms"
-	ChatService_GetRoom_FullMethodName            = "/parley.v1.ChatService/GetRoom"
-	ChatService_History_FullMethodName            = "/parley.v1.ChatService/History"
-	ChatService_Search_FullMethodName             = "/parley.v1.ChatService/Search"
-	ChatService_ListConversations_FullMethodName  = "/parley.v1.ChatService/ListConversations"
-	ChatService_GetPresence_FullMethodName        = "/parley.v1.ChatService/GetPresence"
-	ChatService_Mark_FullMethodName               = "/parley.v1.ChatService/Mark"
-	ChatService_GetReport_FullMethodName          = "/parley.v1.ChatService/GetReport"
-	ChatService_PreviewReport_FullMethodName      = "/parley.v1.ChatService/PreviewReport"
-	ChatService_ListUrgent_FullMethodName         = "/parley.v1.ChatService/ListUrgent"
-	ChatService_SetProfile_FullMethodName         = "/parley.v1.ChatService/SetProfile"
-	ChatService_GetProfile_FullMethodName         = "/parley.v1.ChatService/GetProfile"
-	ChatService_TestDevice_FullMethodName         = "/parley.v1.ChatService/TestDevice"
-	ChatService_ConfirmByLink_FullMethodName      = "/parley.v1.ChatService/ConfirmByLink"
-	ChatService_CreateInvitation_FullMethodName   = "/parley.v1.ChatService/CreateInvitation"
-	ChatService_ListInvitations_FullMethodName    = "/parley.v1.ChatService/ListInvitations"
-	ChatService_RevokeInvitation_FullMethodName   = "/parley.v1.ChatService/RevokeInvitation"
-	ChatService_ListAccounts_FullMethodName       = "/parley.v1.ChatService/ListAccounts"
-	ChatService_SetDisabled_FullMethodName        = "/parley.v1.ChatService/SetDisabled"
-	ChatService_EnableBrowserPush_FullMethodName  = "/parley.v1.ChatService/EnableBrowserPush"
-	ChatService_CreateResetLink_FullMethodName    = "/parley.v1.ChatService/CreateResetLink"
-	ChatService_ResetPassword_FullMethodName      = "/parley.v1.ChatService/ResetPassword"
-	ChatService_BeginCompanyLogin_FullMethodName  = "/parley.v1.ChatService/BeginCompanyLogin"
-	ChatService_FinishCompanyLogin_FullMethodName = "/parley.v1.ChatService/FinishCompanyLogin"
-	ChatService_CompanyLogin_FullMethodName       = "/parley.v1.ChatService/CompanyLogin"
-	ChatService_LinkCompanyLogin_FullMethodName   = "/parley.v1.ChatService/LinkCompanyLogin"
-	ChatService_ClusterStatus_FullMethodName      = "/parley.v1.ChatService/ClusterStatus"
+	ChatService_CreateUser_FullMethodName        = "/parley.v1.ChatService/CreateUser"
+	ChatService_DeleteUser_FullMethodName        = "/parley.v1.ChatService/DeleteUser"
+	ChatService_ListUsers_FullMethodName         = "/parley.v1.ChatService/ListUsers"
+	ChatService_Send_FullMethodName              = "/parley.v1.ChatService/Send"
+	ChatService_Inbox_FullMethodName             = "/parley.v1.ChatService/Inbox"
+	ChatService_Ack_FullMethodName               = "/parley.v1.ChatService/Ack"
+	ChatService_Watch_FullMethodName             = "/parley.v1.ChatService/Watch"
+	ChatService_OpenSession_FullMethodName       = "/parley.v1.ChatService/OpenSession"
+	ChatService_SetPassword_FullMethodName       = "/parley.v1.ChatService/SetPassword"
+	ChatService_IssueToken_FullMethodName        = "/parley.v1.ChatService/IssueToken"
+	ChatService_ListTokens_FullMethodName        = "/parley.v1.ChatService/ListTokens"
+	ChatService_RevokeToken_FullMethodName       = "/parley.v1.ChatService/RevokeToken"
+	ChatService_GetTicket_FullMethodName         = "/parley.v1.ChatService/GetTicket"
+	ChatService_GetPolicy_FullMethodName         = "/parley.v1.ChatService/GetPolicy"
+	ChatService_CreateRoom_FullMethodName        = "/parley.v1.ChatService/CreateRoom"
+	ChatService_SetRoom_FullMethodName           = "/parley.v1.ChatService/SetRoom"
+	ChatService_DeleteRoom_FullMethodName        = "/parley.v1.ChatService/DeleteRoom"
+	ChatService_SetRole_FullMethodName           = "/parley.v1.ChatService/SetRole"
+	ChatService_ListRooms_FullMethodName         = "/parley.v1.ChatService/ListRooms"
+	ChatService_GetRoom_FullMethodName           = "/parley.v1.ChatService/GetRoom"
+	ChatService_History_FullMethodName           = "/parley.v1.ChatService/History"
+	ChatService_Search_FullMethodName            = "/parley.v1.ChatService/Search"
+	ChatService_ListConversations_FullMethodName = "/parley.v1.ChatService/ListConversations"
+	ChatService_GetPresence_FullMethodName       = "/parley.v1.ChatService/GetPresence"
+	ChatService_Mark_FullMethodName              = "/parley.v1.ChatService/Mark"
+	ChatService_GetReport_FullMethodName         = "/parley.v1.ChatService/GetReport"
+	ChatService_PreviewReport_FullMethodName     = "/parley.v1.ChatService/PreviewReport"
+	ChatService_ListUrgent_FullMethodName        = "/parley.v1.ChatService/ListUrgent"
+	ChatService_SetProfile_FullMethodName        = "/parley.v1.ChatService/SetProfile"
+	ChatService_GetProfile_FullMethodName        = "/parley.v1.ChatService/GetProfile"
+	ChatService_TestDevice_FullMethodName        = "/parley.v1.ChatService/TestDevice"
+	ChatService_ConfirmByLink_FullMethodName     = "/parley.v1.ChatService/ConfirmByLink"
+	ChatService_CreateInvitation_FullMethodName  = "/parley.v1.ChatService/CreateInvitation"
+	ChatService_ListInvitations_FullMethodName   = "/parley.v1.ChatService/ListInvitations"
+	ChatService_RevokeInvitation_FullMethodName  = "/parley.v1.ChatService/RevokeInvitation"
+	ChatService_ListAccounts_FullMethodName      = "/parley.v1.ChatService/ListAccounts"
+	ChatService_SetDisabled_FullMethodName       = "/parley.v1.ChatService/SetDisabled"
+	ChatService_EnableBrowserPush_FullMethodName = "/parley.v1.ChatService/EnableBrowserPush"
+	ChatService_CreateResetLink_FullMethodName   = "/parley.v1.ChatService/CreateResetLink"
+	ChatService_ResetPassword_FullMethodName     = "/parley.v1.ChatService/ResetPassword"
+	ChatService_BeginSSOLogin_FullMethodName     = "/parley.v1.ChatService/BeginSSOLogin"
+	ChatService_FinishSSOLogin_FullMethodName    = "/parley.v1.ChatService/FinishSSOLogin"
+	ChatService_SSOLogin_FullMethodName          = "/parley.v1.ChatService/SSOLogin"
+	ChatService_LinkSSOIdentity_FullMethodName   = "/parley.v1.ChatService/LinkSSOIdentity"
+	ChatService_ClusterStatus_FullMethodName     = "/parley.v1.ChatService/ClusterStatus"
 )
 
 // ChatServiceClient is the client API for ChatService service.
@@ -209,7 +209,7 @@ type ChatServiceClient interface {
 	// BAD_PASSWORD, PERMISSION_DENIED, NO_SUCH_USER.
 	SetPassword(ctx context.Context, in *SetPasswordRequest, opts ...grpc.CallOption) (*SetPasswordResponse, error)
 	// IssueToken creates a token for a user. It needs a login by password, or by the ticket of
-	// CompanyLogin. For a webhook, which has a
+	// SSOLogin. For a webhook, which has a
 	// room and SCOPE_SEND_ONLY, a login by a token with SCOPE_FULL is enough, too. If the answer is
 	// lost, the token exists but nobody knows its text: revoke it. Errors:
 	// TOO_MANY_TOKENS, PERMISSION_DENIED, UNAUTHENTICATED, PASSWORD_NEEDED, NO_SUCH_USER.
@@ -308,20 +308,20 @@ type ChatServiceClient interface {
 	// Then it sets the password, and removes the user's devices, and all tokens but webhooks.
 	// Errors: PERMISSION_DENIED, BAD_PASSWORD.
 	ResetPassword(ctx context.Context, in *ResetPasswordRequest, opts ...grpc.CallOption) (*ResetPasswordResponse, error)
-	// BeginCompanyLogin starts a login at the company's OpenID Connect provider; see
-	// docs/company-login.md. It needs no login. It asks the provider, and waits for it for up to 5 s.
+	// BeginSSOLogin starts a login at the company's OpenID Connect provider; see
+	// docs/sso.md. It needs no login. It asks the provider, and waits for it for up to 5 s.
 	// Error: PERMISSION_DENIED, with the reason PROVIDER_UNAVAILABLE if the provider is down.
-	BeginCompanyLogin(ctx context.Context, in *BeginCompanyLoginRequest, opts ...grpc.CallOption) (*BeginCompanyLoginResponse, error)
-	// FinishCompanyLogin trades the provider's code for a proof, at any node. It needs no login, and
+	BeginSSOLogin(ctx context.Context, in *BeginSSOLoginRequest, opts ...grpc.CallOption) (*BeginSSOLoginResponse, error)
+	// FinishSSOLogin trades the provider's code for a proof, at any node. It needs no login, and
 	// waits for the provider for up to 8 s. A code works once. Error: PERMISSION_DENIED.
-	FinishCompanyLogin(ctx context.Context, in *FinishCompanyLoginRequest, opts ...grpc.CallOption) (*FinishCompanyLoginResponse, error)
-	// CompanyLogin trades a proof for a ticket, and creates the person's user if there is none. It needs
+	FinishSSOLogin(ctx context.Context, in *FinishSSOLoginRequest, opts ...grpc.CallOption) (*FinishSSOLoginResponse, error)
+	// SSOLogin trades a proof for a ticket, and creates the person's user if there is none. It needs
 	// no login, and is safe to repeat. Errors: NAME_TAKEN, BAD_NAME, TOO_MANY_USERS, PERMISSION_DENIED,
 	// UNAUTHENTICATED if the user is disabled.
-	CompanyLogin(ctx context.Context, in *CompanyLoginRequest, opts ...grpc.CallOption) (*CompanyLoginResponse, error)
-	// LinkCompanyLogin makes an existing user that of the person in a proof. It needs that user's
+	SSOLogin(ctx context.Context, in *SSOLoginRequest, opts ...grpc.CallOption) (*SSOLoginResponse, error)
+	// LinkSSOIdentity makes an existing user that of the person in a proof. It needs that user's
 	// login by password. Errors: UNAUTHENTICATED, PERMISSION_DENIED.
-	LinkCompanyLogin(ctx context.Context, in *LinkCompanyLoginRequest, opts ...grpc.CallOption) (*LinkCompanyLoginResponse, error)
+	LinkSSOIdentity(ctx context.Context, in *LinkSSOIdentityRequest, opts ...grpc.CallOption) (*LinkSSOIdentityResponse, error)
 	// ClusterStatus returns the nodes of the cluster as this node sees them. It works
 	// without a majority, so it can be out of date.
 	ClusterStatus(ctx context.Context, in *ClusterStatusRequest, opts ...grpc.CallOption) (*ClusterStatusResponse, error)
@@ -744,40 +744,40 @@ func (c *chatServiceClient) ResetPassword(ctx context.Context, in *ResetPassword
 	return out, nil
 }
 
-func (c *chatServiceClient) BeginCompanyLogin(ctx context.Context, in *BeginCompanyLoginRequest, opts ...grpc.CallOption) (*BeginCompanyLoginResponse, error) {
+func (c *chatServiceClient) BeginSSOLogin(ctx context.Context, in *BeginSSOLoginRequest, opts ...grpc.CallOption) (*BeginSSOLoginResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(BeginCompanyLoginResponse)
-	err := c.cc.Invoke(ctx, ChatService_BeginCompanyLogin_FullMethodName, in, out, cOpts...)
+	out := new(BeginSSOLoginResponse)
+	err := c.cc.Invoke(ctx, ChatService_BeginSSOLogin_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *chatServiceClient) FinishCompanyLogin(ctx context.Context, in *FinishCompanyLoginRequest, opts ...grpc.CallOption) (*FinishCompanyLoginResponse, error) {
+func (c *chatServiceClient) FinishSSOLogin(ctx context.Context, in *FinishSSOLoginRequest, opts ...grpc.CallOption) (*FinishSSOLoginResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(FinishCompanyLoginResponse)
-	err := c.cc.Invoke(ctx, ChatService_FinishCompanyLogin_FullMethodName, in, out, cOpts...)
+	out := new(FinishSSOLoginResponse)
+	err := c.cc.Invoke(ctx, ChatService_FinishSSOLogin_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *chatServiceClient) CompanyLogin(ctx context.Context, in *CompanyLoginRequest, opts ...grpc.CallOption) (*CompanyLoginResponse, error) {
+func (c *chatServiceClient) SSOLogin(ctx context.Context, in *SSOLoginRequest, opts ...grpc.CallOption) (*SSOLoginResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(CompanyLoginResponse)
-	err := c.cc.Invoke(ctx, ChatService_CompanyLogin_FullMethodName, in, out, cOpts...)
+	out := new(SSOLoginResponse)
+	err := c.cc.Invoke(ctx, ChatService_SSOLogin_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *chatServiceClient) LinkCompanyLogin(ctx context.Context, in *LinkCompanyLoginRequest, opts ...grpc.CallOption) (*LinkCompanyLoginResponse, error) {
+func (c *chatServiceClient) LinkSSOIdentity(ctx context.Context, in *LinkSSOIdentityRequest, opts ...grpc.CallOption) (*LinkSSOIdentityResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(LinkCompanyLoginResponse)
-	err := c.cc.Invoke(ctx, ChatService_LinkCompanyLogin_FullMethodName, in, out, cOpts...)
+	out := new(LinkSSOIdentityResponse)
+	err := c.cc.Invoke(ctx, ChatService_LinkSSOIdentity_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -841,7 +841,7 @@ type ChatServiceServer interface {
 	// BAD_PASSWORD, PERMISSION_DENIED, NO_SUCH_USER.
 	SetPassword(context.Context, *SetPasswordRequest) (*SetPasswordResponse, error)
 	// IssueToken creates a token for a user. It needs a login by password, or by the ticket of
-	// CompanyLogin. For a webhook, which has a
+	// SSOLogin. For a webhook, which has a
 	// room and SCOPE_SEND_ONLY, a login by a token with SCOPE_FULL is enough, too. If the answer is
 	// lost, the token exists but nobody knows its text: revoke it. Errors:
 	// TOO_MANY_TOKENS, PERMISSION_DENIED, UNAUTHENTICATED, PASSWORD_NEEDED, NO_SUCH_USER.
@@ -940,20 +940,20 @@ type ChatServiceServer interface {
 	// Then it sets the password, and removes the user's devices, and all tokens but webhooks.
 	// Errors: PERMISSION_DENIED, BAD_PASSWORD.
 	ResetPassword(context.Context, *ResetPasswordRequest) (*ResetPasswordResponse, error)
-	// BeginCompanyLogin starts a login at the company's OpenID Connect provider; see
-	// docs/company-login.md. It needs no login. It asks the provider, and waits for it for up to 5 s.
+	// BeginSSOLogin starts a login at the company's OpenID Connect provider; see
+	// docs/sso.md. It needs no login. It asks the provider, and waits for it for up to 5 s.
 	// Error: PERMISSION_DENIED, with the reason PROVIDER_UNAVAILABLE if the provider is down.
-	BeginCompanyLogin(context.Context, *BeginCompanyLoginRequest) (*BeginCompanyLoginResponse, error)
-	// FinishCompanyLogin trades the provider's code for a proof, at any node. It needs no login, and
+	BeginSSOLogin(context.Context, *BeginSSOLoginRequest) (*BeginSSOLoginResponse, error)
+	// FinishSSOLogin trades the provider's code for a proof, at any node. It needs no login, and
 	// waits for the provider for up to 8 s. A code works once. Error: PERMISSION_DENIED.
-	FinishCompanyLogin(context.Context, *FinishCompanyLoginRequest) (*FinishCompanyLoginResponse, error)
-	// CompanyLogin trades a proof for a ticket, and creates the person's user if there is none. It needs
+	FinishSSOLogin(context.Context, *FinishSSOLoginRequest) (*FinishSSOLoginResponse, error)
+	// SSOLogin trades a proof for a ticket, and creates the person's user if there is none. It needs
 	// no login, and is safe to repeat. Errors: NAME_TAKEN, BAD_NAME, TOO_MANY_USERS, PERMISSION_DENIED,
 	// UNAUTHENTICATED if the user is disabled.
-	CompanyLogin(context.Context, *CompanyLoginRequest) (*CompanyLoginResponse, error)
-	// LinkCompanyLogin makes an existing user that of the person in a proof. It needs that user's
+	SSOLogin(context.Context, *SSOLoginRequest) (*SSOLoginResponse, error)
+	// LinkSSOIdentity makes an existing user that of the person in a proof. It needs that user's
 	// login by password. Errors: UNAUTHENTICATED, PERMISSION_DENIED.
-	LinkCompanyLogin(context.Context, *LinkCompanyLoginRequest) (*LinkCompanyLoginResponse, error)
+	LinkSSOIdentity(context.Context, *LinkSSOIdentityRequest) (*LinkSSOIdentityResponse, error)
 	// ClusterStatus returns the nodes of the cluster as this node sees them. It works
 	// without a majority, so it can be out of date.
 	ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusResponse, error)
@@ -1087,17 +1087,17 @@ func (UnimplementedChatServiceServer) CreateResetLink(context.Context, *CreateRe
 func (UnimplementedChatServiceServer) ResetPassword(context.Context, *ResetPasswordRequest) (*ResetPasswordResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ResetPassword not implemented")
 }
-func (UnimplementedChatServiceServer) BeginCompanyLogin(context.Context, *BeginCompanyLoginRequest) (*BeginCompanyLoginResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method BeginCompanyLogin not implemented")
+func (UnimplementedChatServiceServer) BeginSSOLogin(context.Context, *BeginSSOLoginRequest) (*BeginSSOLoginResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method BeginSSOLogin not implemented")
 }
-func (UnimplementedChatServiceServer) FinishCompanyLogin(context.Context, *FinishCompanyLoginRequest) (*FinishCompanyLoginResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method FinishCompanyLogin not implemented")
+func (UnimplementedChatServiceServer) FinishSSOLogin(context.Context, *FinishSSOLoginRequest) (*FinishSSOLoginResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FinishSSOLogin not implemented")
 }
-func (UnimplementedChatServiceServer) CompanyLogin(context.Context, *CompanyLoginRequest) (*CompanyLoginResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method CompanyLogin not implemented")
+func (UnimplementedChatServiceServer) SSOLogin(context.Context, *SSOLoginRequest) (*SSOLoginResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SSOLogin not implemented")
 }
-func (UnimplementedChatServiceServer) LinkCompanyLogin(context.Context, *LinkCompanyLoginRequest) (*LinkCompanyLoginResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method LinkCompanyLogin not implemented")
+func (UnimplementedChatServiceServer) LinkSSOIdentity(context.Context, *LinkSSOIdentityRequest) (*LinkSSOIdentityResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method LinkSSOIdentity not implemented")
 }
 func (UnimplementedChatServiceServer) ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClusterStatus not implemented")
@@ -1836,74 +1836,74 @@ func _ChatService_ResetPassword_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
-func _ChatService_BeginCompanyLogin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(BeginCompanyLoginRequest)
+func _ChatService_BeginSSOLogin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(BeginSSOLoginRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(ChatServiceServer).BeginCompanyLogin(ctx, in)
+		return srv.(ChatServiceServer).BeginSSOLogin(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: ChatService_BeginCompanyLogin_FullMethodName,
+		FullMethod: ChatService_BeginSSOLogin_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ChatServiceServer).BeginCompanyLogin(ctx, req.(*BeginCompanyLoginRequest))
+		return srv.(ChatServiceServer).BeginSSOLogin(ctx, req.(*BeginSSOLoginRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
 
-func _ChatService_FinishCompanyLogin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(FinishCompanyLoginRequest)
+func _ChatService_FinishSSOLogin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FinishSSOLoginRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(ChatServiceServer).FinishCompanyLogin(ctx, in)
+		return srv.(ChatServiceServer).FinishSSOLogin(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: ChatService_FinishCompanyLogin_FullMethodName,
+		FullMethod: ChatService_FinishSSOLogin_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ChatServiceServer).FinishCompanyLogin(ctx, req.(*FinishCompanyLoginRequest))
+		return srv.(ChatServiceServer).FinishSSOLogin(ctx, req.(*FinishSSOLoginRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
 
-func _ChatService_CompanyLogin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(CompanyLoginRequest)
+func _ChatService_SSOLogin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SSOLoginRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(ChatServiceServer).CompanyLogin(ctx, in)
+		return srv.(ChatServiceServer).SSOLogin(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: ChatService_CompanyLogin_FullMethodName,
+		FullMethod: ChatService_SSOLogin_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ChatServiceServer).CompanyLogin(ctx, req.(*CompanyLoginRequest))
+		return srv.(ChatServiceServer).SSOLogin(ctx, req.(*SSOLoginRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
 
-func _ChatService_LinkCompanyLogin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(LinkCompanyLoginRequest)
+func _ChatService_LinkSSOIdentity_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LinkSSOIdentityRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(ChatServiceServer).LinkCompanyLogin(ctx, in)
+		return srv.(ChatServiceServer).LinkSSOIdentity(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: ChatService_LinkCompanyLogin_FullMethodName,
+		FullMethod: ChatService_LinkSSOIdentity_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ChatServiceServer).LinkCompanyLogin(ctx, req.(*LinkCompanyLoginRequest))
+		return srv.(ChatServiceServer).LinkSSOIdentity(ctx, req.(*LinkSSOIdentityRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -2090,20 +2090,20 @@ var ChatService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _ChatService_ResetPassword_Handler,
 		},
 		{
-			MethodName: "BeginCompanyLogin",
-			Handler:    _ChatService_BeginCompanyLogin_Handler,
+			MethodName: "BeginSSOLogin",
+			Handler:    _ChatService_BeginSSOLogin_Handler,
 		},
 		{
-			MethodName: "FinishCompanyLogin",
-			Handler:    _ChatService_FinishCompanyLogin_Handler,
+			MethodName: "FinishSSOLogin",
+			Handler:    _ChatService_FinishSSOLogin_Handler,
 		},
 		{
-			MethodName: "CompanyLogin",
-			Handler:    _ChatService_CompanyLogin_Handler,
+			MethodName: "SSOLogin",
+			Handler:    _ChatService_SSOLogin_Handler,
 		},
 		{
-			MethodName: "LinkCompanyLogin",
-			Handler:    _ChatService_LinkCompanyLogin_Handler,
+			MethodName: "LinkSSOIdentity",
+			Handler:    _ChatService_LinkSSOIdentity_Handler,
 		},
 		{
 			MethodName: "ClusterStatus",

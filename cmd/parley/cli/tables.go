@@ -54,7 +54,7 @@ func PrintStatus(out io.Writer, status server.ClusterStatus) error {
 		lines += "round trips: " + formatRoundTrips(status.RoundTrips) + "\n"
 	}
 	if status.Sync != nil {
-		lines += "company login: " + DescribeSync(*status.Sync) + "\n"
+		lines += "single sign-on: " + DescribeSync(*status.Sync) + "\n"
 	}
 	if status.Advice != "" {
 		lines += "advice: " + Escape(status.Advice) + "\n"

@@ -96,7 +96,7 @@ func (v *server) listenAdmin() error {
 	actions := v.nodeActions()
 	maps.Copy(actions, v.userActions())
 	maps.Copy(actions, v.certificateActions())
-	maps.Copy(actions, v.companyActions())
+	maps.Copy(actions, v.ssoActions())
 	v.admin = newAdminServer(v.log, actions, v.backup)
 	v.admin.compact = v.node.Compact
 	v.registerBackupMetric()

@@ -52,7 +52,7 @@ type AdminArgs struct {
 	Chain      string `json:"chain,omitempty"`       // of a certificate to upload, as PEM
 	PrivateKey string `json:"private_key,omitempty"` // of that certificate, as PEM; never logged
 
-	// The provider for company login; see [parley.CompanyProvider].
+	// The provider for single sign-on; see [parley.SSOProvider].
 	ProviderName string `json:"provider_name,omitempty"` // "": the issuer's host
 	Issuer       string `json:"issuer,omitempty"`
 	ClientID     string `json:"client_id,omitempty"`

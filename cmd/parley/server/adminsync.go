@@ -14,7 +14,7 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// AdminSync is the result of the action "company-sync".
+// AdminSync is the result of the action "sso-sync".
 type AdminSync struct {
 	Staying  int           `json:"staying"`  // the number of enabled linked users who are in the list
 	Disabled []AdminLeaver `json:"disabled"` // by this action
@@ -27,7 +27,7 @@ type AdminSync struct {
 	Unknown []string `json:"unknown_subs,omitempty"`
 }
 
-// AdminLeaver is a user whom the action "company-sync" has disabled.
+// AdminLeaver is a user whom the action "sso-sync" has disabled.
 type AdminLeaver struct {
 	User     string       `json:"user"`
 	Address  string       `json:"address"`  // "" if the provider has verified none
@@ -39,7 +39,7 @@ func (v *server) syncStaff(ctx context.Context, a AdminArgs) (AdminSync, error) 
 	if err := v.catchUp(ctx); err != nil {
 		return AdminSync{}, err
 	}
-	plan, err := planSync(v.node.CompanyLinks(), a.Staff, a.Yes)
+	plan, err := planSync(v.node.SSOIdentities(), a.Staff, a.Yes)
 	if err != nil {
 		return plan, err
 	}
@@ -76,13 +76,13 @@ const fewLeavers = 3
 
 // planSync decides whom a list of addresses and subjects disables. It refuses a list that looks like the
 // output of a failed script. yes confirms one that disables many, or all.
-func planSync(links []fsm.CompanyLink, staff []string, yes bool) (AdminSync, error) {
+func planSync(links []fsm.SSOIdentity, staff []string, yes bool) (AdminSync, error) {
 	plan := AdminSync{Disabled: []AdminLeaver{}}
 	addresses, subjects, err := parseStaff(staff)
 	if err != nil {
 		return plan, err
 	}
-	if len(addresses) == 0 && !slices.ContainsFunc(links, func(l fsm.CompanyLink) bool { return subjects[l.Subject] }) {
+	if len(addresses) == 0 && !slices.ContainsFunc(links, func(l fsm.SSOIdentity) bool { return subjects[l.Subject] }) {
 		return plan, parley.Errorf(parley.CodeBadRequest, "the list has no email address, and no sub of a linked user: nobody was disabled")
 	}
 	holders := make(map[string]int)
@@ -122,7 +122,7 @@ func planSync(links []fsm.CompanyLink, staff []string, yes bool) (AdminSync, err
 }
 
 // unknownSubjects returns the entries of a list that are neither an address nor the subject of a link.
-func unknownSubjects(links []fsm.CompanyLink, staff []string) []string {
+func unknownSubjects(links []fsm.SSOIdentity, staff []string) []string {
 	known := make(map[string]bool)
 	for _, l := range links {
 		known[l.Subject] = true
@@ -171,9 +171,9 @@ func nameSome(leavers []AdminLeaver) string {
 // registerSyncMetric adds the metric for the age of the last list.
 func (v *server) registerSyncMetric() {
 	v.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "parley_company_sync_time_seconds", Help: "Unix time of the last 'parley admin sync' in the cluster, or 0.",
+		Name: "parley_sso_sync_time_seconds", Help: "Unix time of the last 'parley admin sync' in the cluster, or 0.",
 	}, func() float64 {
-		synced := v.node.CompanySettings().Synced
+		synced := v.node.SSOSettings().Synced
 		if synced.IsZero() {
 			return 0
 		}

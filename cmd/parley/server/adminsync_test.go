@@ -10,9 +10,9 @@ import (
 )
 
 // staffOf returns n linked users and their addresses.
-func staffOf(n int) (links []fsm.CompanyLink, addresses []string) {
+func staffOf(n int) (links []fsm.SSOIdentity, addresses []string) {
 	for i := range n {
-		links = append(links, fsm.CompanyLink{User: fmt.Sprint("u", i), Subject: fmt.Sprint("sub", i), Address: fmt.Sprintf("u%d@example.org", i)})
+		links = append(links, fsm.SSOIdentity{User: fmt.Sprint("u", i), Subject: fmt.Sprint("sub", i), Address: fmt.Sprintf("u%d@example.org", i)})
 		addresses = append(addresses, links[i].Address)
 	}
 	return links, addresses
@@ -55,7 +55,7 @@ func TestSyncRefusesTheOutputOfAFailedScript(t *testing.T) {
 }
 
 func TestSyncGoesByAddressOrSubject(t *testing.T) {
-	plan, err := planSync([]fsm.CompanyLink{
+	plan, err := planSync([]fsm.SSOIdentity{
 		{User: "ann", Subject: "1", Address: "ann@example.org"},
 		{User: "ann2", Subject: "2", Address: "ann@example.org"},
 		{User: "bob", Subject: "3"},

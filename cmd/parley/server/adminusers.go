@@ -140,8 +140,8 @@ type AdminUser struct {
 	Devices       int  `json:"devices"`        // number of devices for notifications
 	WorkingDevice bool `json:"working_device"` // the policy allows one of them, and it is not known to fail
 
-	CompanyLinked  bool   `json:"company_linked,omitempty"`  // to a person at the company's provider
-	CompanyAddress string `json:"company_address,omitempty"` // without a link: the user is reserved for it
+	SSOLinked  bool   `json:"sso_linked,omitempty"`  // to a person at the identity provider
+	SSOAddress string `json:"sso_address,omitempty"` // without a link: the user is reserved for it
 }
 
 // AdminUsers is the result of the action "user-list".
@@ -233,7 +233,7 @@ func (v *server) listUsers(ctx context.Context, a AdminArgs) (m AdminUsers, err 
 		m.Users = append(m.Users, AdminUser{
 			Name: u.Name, Password: u.HasPassword, Disabled: u.Disabled, Tokens: u.Tokens,
 			Administrator: u.Administrator, Devices: u.Devices, WorkingDevice: u.HasWorkingDevice,
-			CompanyLinked: u.CompanyLinked, CompanyAddress: u.CompanyAddress,
+			SSOLinked: u.SSOLinked, SSOAddress: u.SSOAddress,
 		})
 		if r.More {
 			m.Next = u.Name

@@ -42,7 +42,7 @@ func (v *server) serveClients(ln net.Listener, ircListeners []net.Listener) {
 		Service: service, Login: login, NodeID: v.settings.Node.Name, Leadership: v.node.Leadership,
 		CommandTimeout: v.settings.CommandTimeout, IdleTimeout: v.settings.IdleTimeout, MaxFrame: v.settings.maxFrame(),
 		Generation: v.node.Generation, Memory: b.Memory, Logger: v.log, Metrics: v.reg,
-		CompanyLogins: v.auth.CompanyLogins(v.redirectURIs),
+		SSOLogins: v.auth.SSOLogins(v.redirectURIs),
 	})
 	pages := web.New(web.Config{
 		Calls: calls, Login: login, Cluster: v.node, Nodes: v.clientAddresses, Origins: v.settings.webOrigins(),

@@ -15,7 +15,7 @@ type ClusterStatus struct {
 	RoundTrips []parley.RoundTrip `json:"round_trips,omitempty"`
 	Advice     string             `json:"advice,omitempty"` // needs no attention, unlike a warning
 	Warnings   []string           `json:"warnings,omitempty"`
-	Sync       *parley.SyncStatus `json:"company_sync,omitempty"`
+	Sync       *parley.SyncStatus `json:"sso_sync,omitempty"`
 }
 
 // GetStatus gets the status from a node. The nodes are in the order of their names.

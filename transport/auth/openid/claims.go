@@ -64,7 +64,7 @@ func (c *claims) person() Person {
 }
 
 // redeem trades a code for an ID token, and returns its verified claims, completed by the UserInfo endpoint.
-func (m *metadata) redeem(ctx context.Context, p parley.CompanyProvider, cb parley.CompanyCallback, now time.Time) (*claims, error) {
+func (m *metadata) redeem(ctx context.Context, p parley.SSOProvider, cb parley.SSOCallback, now time.Time) (*claims, error) {
 	token, err := m.oauthConfig(p, cb.RedirectURI).Exchange(ctx, string(cb.Code), oauth2.VerifierOption(string(cb.Verifier)))
 	if err != nil {
 		return nil, describeTokenError(err)

@@ -56,13 +56,13 @@ type metadata struct {
 }
 
 // Begin returns a new attempt to log in. It asks the provider, and waits for at most 5 seconds.
-func (c *Client) Begin(ctx context.Context, p parley.CompanyProvider, redirectURI string) (parley.CompanyAttempt, error) {
+func (c *Client) Begin(ctx context.Context, p parley.SSOProvider, redirectURI string) (parley.SSOAttempt, error) {
 	m, err := c.discover(ctx, p.Issuer)
 	if err != nil {
-		return parley.CompanyAttempt{}, err
+		return parley.SSOAttempt{}, err
 	}
 	verifier := oauth2.GenerateVerifier()
-	attempt := parley.CompanyAttempt{Verifier: parley.Secret(verifier)}
+	attempt := parley.SSOAttempt{Verifier: parley.Secret(verifier)}
 	attempt.State = derive("state", p, attempt.Verifier)
 	nonce := oidc.Nonce(derive("nonce", p, attempt.Verifier))
 	attempt.URL = m.oauthConfig(p, redirectURI).AuthCodeURL(attempt.State, nonce, oauth2.S256ChallengeOption(verifier))
@@ -71,7 +71,7 @@ func (c *Client) Begin(ctx context.Context, p parley.CompanyProvider, redirectUR
 
 // derive returns the state or the nonce of an attempt. It covers the issuer, so that a code never goes
 // to a provider that root has set since the attempt began.
-func derive(purpose string, p parley.CompanyProvider, verifier parley.Secret) string {
+func derive(purpose string, p parley.SSOProvider, verifier parley.Secret) string {
 	sum := sha256.Sum256([]byte(purpose + "\x00" + p.Issuer + "\x00" + string(verifier)))
 	return base64.RawURLEncoding.EncodeToString(sum[:])
 }
@@ -87,7 +87,7 @@ type Person struct {
 
 // Finish trades the code of a callback for an ID token, and verifies that at the time now. Only ctx
 // limits how long it takes.
-func (c *Client) Finish(ctx context.Context, p parley.CompanyProvider, cb parley.CompanyCallback, now time.Time) (Person, error) {
+func (c *Client) Finish(ctx context.Context, p parley.SSOProvider, cb parley.SSOCallback, now time.Time) (Person, error) {
 	if cb.State != derive("state", p, cb.Verifier) {
 		return Person{}, fmt.Errorf("%w: the state is not that of this attempt", ErrRefused)
 	}
@@ -175,7 +175,7 @@ func isLocalHTTP(text string) bool {
 	return ip.IsLoopback() || u.Hostname() == "localhost"
 }
 
-func (m *metadata) oauthConfig(p parley.CompanyProvider, redirectURI string) *oauth2.Config {
+func (m *metadata) oauthConfig(p parley.SSOProvider, redirectURI string) *oauth2.Config {
 	scopes := []string{oidc.ScopeOpenID, oidc.ScopeProfile, oidc.ScopeEmail}
 	if p.Group != "" && slices.Contains(m.Scopes, "groups") { // it is no standard, and unknown scopes can be refused
 		scopes = append(scopes, "groups")

@@ -21,28 +21,28 @@ type rig struct {
 	*fake.Provider
 	t        *testing.T
 	client   Client
-	settings parley.CompanyProvider
+	settings parley.SSOProvider
 }
 
 func newRig(t *testing.T) *rig {
 	p := fake.Start()
 	t.Cleanup(p.Close)
-	return &rig{Provider: p, t: t, settings: parley.CompanyProvider{Issuer: p.URL, ClientID: fake.ClientID, ClientSecret: fake.ClientSecret}}
+	return &rig{Provider: p, t: t, settings: parley.SSOProvider{Issuer: p.URL, ClientID: fake.ClientID, ClientSecret: fake.ClientSecret}}
 }
 
 // authorize begins an attempt, and logs in at the provider.
-func (r *rig) authorize(l fake.Login) parley.CompanyCallback {
+func (r *rig) authorize(l fake.Login) parley.SSOCallback {
 	r.t.Helper()
 	attempt, err := r.client.Begin(r.t.Context(), r.settings, redirectURI)
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	code, state := r.Authorize(attempt.URL, l)
-	return parley.CompanyCallback{RedirectURI: redirectURI, Verifier: attempt.Verifier, State: state, Code: parley.Secret(code)}
+	return parley.SSOCallback{RedirectURI: redirectURI, Verifier: attempt.Verifier, State: state, Code: parley.Secret(code)}
 }
 
 // finish uses a new client, as another node would.
-func (r *rig) finish(cb parley.CompanyCallback) (Person, error) {
+func (r *rig) finish(cb parley.SSOCallback) (Person, error) {
 	return new(Client).Finish(r.t.Context(), r.settings, cb, time.Now())
 }
 

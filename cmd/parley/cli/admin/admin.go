@@ -110,7 +110,7 @@ cluster upgrades itself when all nodes have run the new binary for an hour.`,
 	)
 	cmd.AddCommand(r.backupCmd(), r.compactCmd(), r.drainCmd(), r.certificateCmd())
 	cmd.AddCommand(r.userCmds()...)
-	cmd.AddCommand(r.companyLoginCmd(), r.linkCmd(), r.unlinkCmd(), r.syncCmd())
+	cmd.AddCommand(r.ssoCmd(), r.linkCmd(), r.unlinkCmd(), r.syncCmd())
 	return cmd
 }
 

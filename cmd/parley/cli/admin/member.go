@@ -75,7 +75,7 @@ const stolenAdvice = `Stop %[1]s and delete its data. If its machine was stolen:
   - Discard the join commands that were not used yet. They lead to %[1]s, which knows their tokens.
   - Replace and revoke a certificate that you have uploaded or given with --client-cert.
   - If the nodes have a --join-secret, change it on all of them. With it, the thief can join again.
-  - With company login, get a new client secret from the provider, and set it.
+  - With single sign-on, get a new client secret from the provider, and set it.
   - The thief still has all messages and files up to now, the password hashes, the URLs of
     devices, and the key for Web Push. Tell the users to change their passwords.
 `

@@ -86,10 +86,10 @@ func describeUser(u server.AdminUser) string {
 	if u.Disabled {
 		is = append(is, "disabled")
 	}
-	if u.CompanyLinked {
-		is = append(is, "company login: "+cmp.Or(cli.Escape(u.CompanyAddress), "no verified address"))
-	} else if u.CompanyAddress != "" {
-		is = append(is, "company address: "+cli.Escape(u.CompanyAddress))
+	if u.SSOLinked {
+		is = append(is, "single sign-on: "+cmp.Or(cli.Escape(u.SSOAddress), "no verified address"))
+	} else if u.SSOAddress != "" {
+		is = append(is, "sso address: "+cli.Escape(u.SSOAddress))
 	}
 	if !u.Password {
 		is = append(is, "no password")

@@ -118,7 +118,7 @@ func recoverCluster(a *cli.App, command string, cfg node.RecoverConfig) error {
 			fmt.Fprintln(a.Stderr, "Passwords, invitations and tokens will be those of that time. --revoke-tokens revokes all tokens and webhooks.")
 		}
 		if cfg.Backup != nil && data.Issuer != "" {
-			fmt.Fprintln(a.Stderr, "Company login will be off, because no backup has its secret. 'parley admin company-login set' turns it on.")
+			fmt.Fprintln(a.Stderr, "Single sign-on will be off, because no backup has its secret. 'parley admin sso set' turns it on.")
 		}
 		if !cli.IsTerminal(a.Stdin) {
 			return nil

@@ -1,4 +1,4 @@
-// The company login: the authorization code flow of OpenID Connect, with PKCE. The nodes talk to the provider, and
+// Single sign-on: the authorization code flow of OpenID Connect, with PKCE. The nodes talk to the provider, and
 // check the state, the nonce and the ID token. No node remembers a login that has begun. Only this tab does, so any
 // node can finish it.
 
@@ -15,7 +15,7 @@ import { asRefusal, Refusal } from './errors.js';
  */
 
 /**
- * @typedef {object} Attempt a company login that this tab has begun
+ * @typedef {object} Attempt an SSO login that this tab has begun
  * @property {string} provider its name for people
  * @property {string} hash the conversation that was open, or that a link has named
  * @property {string} state
@@ -23,21 +23,21 @@ import { asRefusal, Refusal } from './errors.js';
  * @property {Person} [person] set after the return, because the code works only once, and the tab may be reloaded
  */
 
-const ATTEMPT_KEY = 'company-login';
+const ATTEMPT_KEY = 'sso';
 const ANONYMOUS = { authorization: '' };
 
 /** The tab's storage belongs to this origin, so the provider must send the user back here, and to no other node. */
 const redirectUri = () => `${location.origin}/`;
 
 /** @returns {Attempt | null} */
-export const companyAttempt = () => loadForTab(ATTEMPT_KEY);
+export const ssoAttempt = () => loadForTab(ATTEMPT_KEY);
 
-export const forgetCompanyAttempt = () => saveForTab(ATTEMPT_KEY, null);
+export const forgetSSOAttempt = () => saveForTab(ATTEMPT_KEY, null);
 
 /** Asks a node for the provider's login page. The node checks that the provider answers. */
-export async function beginCompanyLogin() {
+export async function beginSSOLogin() {
   /** @type {{url: string, state: string, verifier: string, redirectUris: string[]}} */
-  const { redirectUris, ...begun } = await call('BeginCompanyLogin', { redirectUri: redirectUri() }, ANONYMOUS);
+  const { redirectUris, ...begun } = await call('BeginSSOLogin', { redirectUri: redirectUri() }, ANONYMOUS);
   // ClusterStatus needs a login, so a new browser learns only here which other nodes can finish this one.
   setNodes([...allNodes(), ...redirectUris.map(uri => new URL(uri).origin)]);
   return begun;
@@ -47,9 +47,9 @@ export async function beginCompanyLogin() {
  * Stores what the return from the provider needs.
  * @param {Attempt} attempt
  */
-export function rememberCompanyAttempt(attempt) {
+export function rememberSSOAttempt(attempt) {
   saveForTab(ATTEMPT_KEY, attempt);
-  if (!companyAttempt()) throw new Refusal({ message: 'this login needs cookies and site data: allow them here' });
+  if (!ssoAttempt()) throw new Refusal({ message: 'this login needs cookies and site data: allow them here' });
 }
 
 /**
@@ -58,20 +58,20 @@ export function rememberCompanyAttempt(attempt) {
  * @param {URLSearchParams} answer must have the attempt's state
  * @returns {Promise<Person>}
  */
-export async function finishCompanyLogin(attempt, answer) {
+export async function finishSSOLogin(attempt, answer) {
   if (answer.has('error')) {
     const why = answer.get('error_description') || answer.get('error');
     throw new Refusal({ message: `${attempt.provider} has not let you in: ${why}` });
   }
   const { verifier, state } = attempt;
   const request = { redirectUri: redirectUri(), code: answer.get('code'), state, verifier };
-  const person = await call('FinishCompanyLogin', request, ANONYMOUS);
+  const person = await call('FinishSSOLogin', request, ANONYMOUS);
   rememberPerson(person);
   return person;
 }
 
 /** @param {Person} person */
-const rememberPerson = person => saveForTab(ATTEMPT_KEY, { ...companyAttempt(), person });
+const rememberPerson = person => saveForTab(ATTEMPT_KEY, { ...ssoAttempt(), person });
 
 /**
  * @typedef {object} Admission
@@ -87,7 +87,7 @@ const rememberPerson = person => saveForTab(ATTEMPT_KEY, { ...companyAttempt(), 
  * @returns {Promise<Admission>}
  */
 export async function admitPerson(person, newUser) {
-  const admission = await call('CompanyLogin', { proof: person.proof, newUser }, ANONYMOUS);
+  const admission = await call('SSOLogin', { proof: person.proof, newUser }, ANONYMOUS);
   rememberPerson({ ...person, user: admission.user });
   return admission;
 }
@@ -100,7 +100,7 @@ export async function admitPerson(person, newUser) {
  */
 export async function linkPerson({ proof }, user, password) {
   try {
-    await call('LinkCompanyLogin', { user, proof }, { authorization: basicAuth(user, password) });
+    await call('LinkSSOIdentity', { user, proof }, { authorization: basicAuth(user, password) });
   } catch (error) {
     if (asRefusal(error).class !== 'UNAUTHENTICATED') throw error;
     throw new Refusal({ message: `this is not the Parley password of ${user}, or the user is disabled` });

@@ -23,16 +23,16 @@ const (
 	providerTimeout = 8 * time.Second
 	// maxExchanges is how many codes a node redeems at a time. Addresses take turns.
 	maxExchanges = 16
-	// companyLifetime is how long a proof is valid, and then the ticket: time to choose a name or a password.
-	companyLifetime = 10 * time.Minute
+	// ssoLifetime is how long a proof is valid, and then the ticket: time to choose a name or a password.
+	ssoLifetime = 10 * time.Minute
 )
 
-// CompanyLogins runs the steps of company login for anonymous clients. Only Begin and Finish ask the provider.
+// SSOLogins runs the steps of single sign-on for anonymous clients. Only Begin and Finish ask the provider.
 // No step leaves anything behind on the node, so each may run on another one. All steps go by this
 // node's state, so the caller should first make it catch up with a query.
 //
 // The argument address is the client's, as for [Authorizer.Anonymous]. Refusals are returned as errors.
-type CompanyLogins struct {
+type SSOLogins struct {
 	auth         *Authorizer
 	redirectURIs func() []string
 	provider     openid.Client
@@ -40,20 +40,20 @@ type CompanyLogins struct {
 	failures     fair.LogLines
 }
 
-// CompanyLogins returns the steps of company login. Call it once. redirectURIs returns the URIs to which
+// SSOLogins returns the steps of single sign-on. Call it once. redirectURIs returns the URIs to which
 // the provider may send a browser back.
-func (auth *Authorizer) CompanyLogins(redirectURIs func() []string) *CompanyLogins {
-	return &CompanyLogins{
+func (auth *Authorizer) SSOLogins(redirectURIs func() []string) *SSOLogins {
+	return &SSOLogins{
 		auth: auth, redirectURIs: redirectURIs,
-		exchanges: fair.NewSemaphore(maxExchanges, "company logins"), failures: fair.LogLines{PerMinute: 600},
+		exchanges: fair.NewSemaphore(maxExchanges, "SSO logins"), failures: fair.LogLines{PerMinute: 600},
 	}
 }
 
 // Begin returns the URL at which a person logs in, if the provider answers now.
-func (c *CompanyLogins) Begin(ctx context.Context, address, redirectURI string) (parley.CompanyAttempt, error) {
+func (c *SSOLogins) Begin(ctx context.Context, address, redirectURI string) (parley.SSOAttempt, error) {
 	settings, err := c.admit(address, redirectURI)
 	if err != nil {
-		return parley.CompanyAttempt{}, err
+		return parley.SSOAttempt{}, err
 	}
 	attempt, err := c.provider.Begin(ctx, settings.Provider, redirectURI)
 	if err != nil {
@@ -65,23 +65,23 @@ func (c *CompanyLogins) Begin(ctx context.Context, address, redirectURI string) 
 
 // Finish asks the provider who has logged in, and returns a proof of that. It changes nothing in the cluster.
 // The proof outlasts the code, which works only once, so that a person can try several names.
-func (c *CompanyLogins) Finish(ctx context.Context, address string, cb parley.CompanyCallback) (parley.CompanyProof, error) {
+func (c *SSOLogins) Finish(ctx context.Context, address string, cb parley.SSOCallback) (parley.SSOProof, error) {
 	settings, err := c.admit(address, cb.RedirectURI)
 	if err != nil {
-		return parley.CompanyProof{}, err
+		return parley.SSOProof{}, err
 	}
 	found, err := c.exchange(ctx, address, settings.Provider, cb)
 	if err != nil {
-		return parley.CompanyProof{}, c.refuse(address, settings.Provider, err)
+		return parley.SSOProof{}, c.refuse(address, settings.Provider, err)
 	}
-	person := parley.CompanyPerson{Setup: settings.Setup, Subject: found.Subject, Address: found.Address}
+	person := parley.SSOPerson{Setup: settings.Setup, Subject: found.Subject, Address: found.Address}
 	text, err := c.auth.signProof(person)
-	return parley.CompanyProof{
-		Text: text, Address: person.Address, User: c.auth.cluster.CompanyUser(person), SuggestedName: firstValidName(found.Names),
+	return parley.SSOProof{
+		Text: text, Address: person.Address, User: c.auth.cluster.SSOUser(person), SuggestedName: firstValidName(found.Names),
 	}, err
 }
 
-func (c *CompanyLogins) exchange(ctx context.Context, address string, p parley.CompanyProvider, cb parley.CompanyCallback) (openid.Person, error) {
+func (c *SSOLogins) exchange(ctx context.Context, address string, p parley.SSOProvider, cb parley.SSOCallback) (openid.Person, error) {
 	ctx, cancel := context.WithTimeout(ctx, providerTimeout)
 	defer cancel()
 	if err := c.exchanges.Acquire(ctx, address, 1); err != nil {
@@ -102,33 +102,33 @@ func firstValidName(names []string) string {
 
 // LogIn trades a proof for a ticket. If the person has no user yet, it creates one named newUser. It is
 // safe to repeat.
-func (c *CompanyLogins) LogIn(ctx context.Context, address string, proof parley.Secret, newUser string) (parley.CompanyTicket, error) {
+func (c *SSOLogins) LogIn(ctx context.Context, address string, proof parley.Secret, newUser string) (parley.SSOTicket, error) {
 	person, err := c.auth.openProof(proof)
 	if err == nil {
 		err = c.limit(address)
 	}
 	if err != nil {
-		return parley.CompanyTicket{}, err
+		return parley.SSOTicket{}, err
 	}
-	if c.auth.cluster.CompanyUser(person) != "" {
+	if c.auth.cluster.SSOUser(person) != "" {
 		newUser = ""
 	}
 	a, err := c.vouch(ctx, parley.Vouch{Person: person, NewUser: newUser})
 	if err != nil {
 		c.logFailure(address, fmt.Errorf("sub %q: %w", person.Subject, err))
-		return parley.CompanyTicket{}, err
+		return parley.SSOTicket{}, err
 	}
 	t := ticket{
-		expires: c.auth.cluster.Now().Add(companyLifetime), incarnation: a.Incarnation, version: a.CompanyCredential,
-		kind: companyTicket, user: a.Name,
+		expires: c.auth.cluster.Now().Add(ssoLifetime), incarnation: a.Incarnation, version: a.SSOCredential,
+		kind: ssoTicket, user: a.Name,
 	}
-	c.auth.metrics.company.WithLabelValues("ok").Inc()
-	c.auth.cfg.Logger.Info("company login", "user", a.Name, "sub", person.Subject, "address", address)
-	return parley.CompanyTicket{User: a.Name, Ticket: t.sign(c.auth.cluster.TicketKey()), HasPassword: a.HasPassword()}, nil
+	c.auth.metrics.sso.WithLabelValues("ok").Inc()
+	c.auth.cfg.Logger.Info("single sign-on", "user", a.Name, "sub", person.Subject, "address", address)
+	return parley.SSOTicket{User: a.Name, Ticket: t.sign(c.auth.cluster.TicketKey()), HasPassword: a.HasPassword()}, nil
 }
 
 // vouch runs the command, and returns the account that the person can then log in to.
-func (c *CompanyLogins) vouch(ctx context.Context, v parley.Vouch) (parley.Account, error) {
+func (c *SSOLogins) vouch(ctx context.Context, v parley.Vouch) (parley.Account, error) {
 	cluster := c.auth.cluster
 	r, err := parley.Do(ctx, cluster, parley.Request{Command: v})
 	if err == nil {
@@ -140,72 +140,72 @@ func (c *CompanyLogins) vouch(ctx context.Context, v parley.Vouch) (parley.Accou
 	if err != nil {
 		return parley.Account{}, err
 	}
-	a, err := cluster.Account(cluster.CompanyUser(v.Person))
+	a, err := cluster.Account(cluster.SSOUser(v.Person))
 	// Root may have changed the provider or the link meanwhile, and the credential would then be another's.
-	isCurrent := cluster.CompanySettings().Setup == v.Person.Setup && a.CompanySubject == v.Person.Subject
-	if err == nil && (!isCurrent || a.CompanyCredential == 0) {
-		err = parley.BadCompanyProof.Err()
+	isCurrent := cluster.SSOSettings().Setup == v.Person.Setup && a.SSOSubject == v.Person.Subject
+	if err == nil && (!isCurrent || a.SSOCredential == 0) {
+		err = parley.BadSSOProof.Err()
 	}
 	return a, err
 }
 
 // admit returns the settings, or an error if a client may not make this node ask the provider now.
-func (c *CompanyLogins) admit(address, redirectURI string) (parley.CompanySettings, error) {
-	settings, allowed := c.auth.cluster.CompanySettings(), c.redirectURIs()
+func (c *SSOLogins) admit(address, redirectURI string) (parley.SSOSettings, error) {
+	settings, allowed := c.auth.cluster.SSOSettings(), c.redirectURIs()
 	switch {
 	case !settings.On():
-		return settings, parley.CompanyLoginOff.Err()
+		return settings, parley.SSOOff.Err()
 	case !slices.Contains(allowed, redirectURI): // a provider may allow more, and so send codes to an attacker
-		return settings, parley.Errorf(parley.CodePermissionDenied, "company login does not work at %.80q: open Parley at %s",
+		return settings, parley.Errorf(parley.CodePermissionDenied, "single sign-on does not work at %.80q: open Parley at %s",
 			redirectURI, strings.Join(allowed, " or ")).WithReason(parley.ReasonBadRedirectURI)
 	}
 	return settings, c.limit(address)
 }
 
 // limit charges a step to an address, and returns an error if that exceeds the rate limit.
-func (c *CompanyLogins) limit(address string) error {
-	if c.auth.limiter.companyLogin(address) {
+func (c *SSOLogins) limit(address string) error {
+	if c.auth.limiter.ssoLogin(address) {
 		return nil
 	}
-	return parley.Errorf(parley.CodeOverloaded, "too many company logins from %s: limit %d calls, and then one each %v",
-		describeAddress(address), companyLoginBurst, companyLoginEvery).WithReason(parley.ReasonLoginRateLimit)
+	return parley.Errorf(parley.CodeOverloaded, "too many SSO logins from %s: limit %d calls, and then one each %v",
+		describeAddress(address), ssoLoginBurst, ssoLoginEvery).WithReason(parley.ReasonLoginRateLimit)
 }
 
 // refuse logs an error of package openid, and returns what an anonymous client may learn of it.
-func (c *CompanyLogins) refuse(address string, p parley.CompanyProvider, err error) error {
+func (c *SSOLogins) refuse(address string, p parley.SSOProvider, err error) error {
 	c.logFailure(address, err)
 	switch {
 	case errors.Is(err, openid.ErrUnavailable):
 		return parley.Errorf(parley.CodePermissionDenied, "%s is not available: log in with your name and your Parley password. "+
 			"If you have none, ask an administrator for a reset link", p.Name).WithReason(parley.ReasonProviderUnavailable)
 	case errors.Is(err, openid.ErrBadClient):
-		return parley.Errorf(parley.CodePermissionDenied, "company login is set up wrongly: %s refuses this chat's client ID or secret. "+
-			"Root must correct them with 'parley admin company-login set'. Until then, log in with your Parley password",
-			p.Name).WithReason(parley.ReasonCompanyLoginRefused)
+		return parley.Errorf(parley.CodePermissionDenied, "single sign-on is set up wrongly: %s refuses this chat's client ID or secret. "+
+			"Root must correct them with 'parley admin sso set'. Until then, log in with your Parley password",
+			p.Name).WithReason(parley.ReasonSSOLoginRefused)
 	case errors.Is(err, openid.ErrNotInGroup):
 		return parley.Errorf(parley.CodePermissionDenied, "%s does not list you in the group %q, which this chat requires: ask an administrator",
 			p.Name, p.Group).WithReason(parley.ReasonNotInGroup)
 	}
 	return parley.Errorf(parley.CodePermissionDenied, "the answer of %s is not valid for this login, or was used already: try again. "+
-		"If that does not help, the node's log says why", p.Name).WithReason(parley.ReasonCompanyLoginRefused)
+		"If that does not help, the node's log says why", p.Name).WithReason(parley.ReasonSSOLoginRefused)
 }
 
-func (c *CompanyLogins) logFailure(address string, err error) {
+func (c *SSOLogins) logFailure(address string, err error) {
 	outcome := "refused"
 	if errors.Is(err, openid.ErrUnavailable) {
 		outcome = "unavailable"
 	}
-	c.auth.metrics.company.WithLabelValues(outcome).Inc()
+	c.auth.metrics.sso.WithLabelValues(outcome).Inc()
 	if ok, dropped := c.failures.Allow(time.Now()); ok {
-		c.auth.cfg.Logger.Info("company login failed", "error", err, "address", address, "unlogged_before", dropped)
+		c.auth.cfg.Logger.Info("single sign-on failed", "error", err, "address", address, "unlogged_before", dropped)
 	}
 }
 
-// proof is the content of a [parley.CompanyProof]. Its text is
+// proof is the content of a [parley.SSOProof]. Its text is
 //
 //	"parleyproof_" | base64 of: HMAC-SHA256, 32 bytes | the proof as JSON
 type proof struct {
-	parley.CompanyPerson
+	parley.SSOPerson
 	Expires time.Time // in the cluster's time
 }
 
@@ -214,31 +214,31 @@ const proofPrefix = "parleyproof_"
 // proofKey derives the key for proofs from that for tickets, so that neither can pass for the other.
 func proofKey(ticketKey string) string { return "proof\x00" + ticketKey }
 
-func (auth *Authorizer) signProof(p parley.CompanyPerson) (parley.Secret, error) {
-	b, err := json.Marshal(proof{p, auth.cluster.Now().Add(companyLifetime)})
+func (auth *Authorizer) signProof(p parley.SSOPerson) (parley.Secret, error) {
+	b, err := json.Marshal(proof{p, auth.cluster.Now().Add(ssoLifetime)})
 	sum := signTicket(proofKey(auth.cluster.TicketKey()), b)
 	return parley.Secret(proofPrefix + ticketText.EncodeToString(append(sum, b...))), err
 }
 
 // openProof checks a proof's signature and expiry. The state machine checks that its provider is still in force.
-func (auth *Authorizer) openProof(text parley.Secret) (parley.CompanyPerson, error) {
+func (auth *Authorizer) openProof(text parley.Secret) (parley.SSOPerson, error) {
 	key := auth.cluster.TicketKey()
 	b, err := ticketText.DecodeString(strings.TrimPrefix(string(text), proofPrefix))
 	if err != nil || key == "" || len(b) < sha256.Size || !hmac.Equal(b[:sha256.Size], signTicket(proofKey(key), b[sha256.Size:])) {
-		return parley.CompanyPerson{}, parley.BadCompanyProof.Err()
+		return parley.SSOPerson{}, parley.BadSSOProof.Err()
 	}
 	var p proof
 	if json.Unmarshal(b[sha256.Size:], &p) != nil || !auth.cluster.ExpiryTime().Before(p.Expires) {
-		return parley.CompanyPerson{}, parley.BadCompanyProof.Err()
+		return parley.SSOPerson{}, parley.BadSSOProof.Err()
 	}
-	return p.CompanyPerson, nil
+	return p.SSOPerson, nil
 }
 
-// linkCompanyLogin checks a proof, and returns the command that stores the link.
-func (s *service) linkCompanyLogin(c parley.LinkCompanyLogin) (parley.Command, parley.Result) {
+// linkSSOIdentity checks a proof, and returns the command that stores the link.
+func (s *service) linkSSOIdentity(c parley.LinkSSOIdentity) (parley.Command, parley.Result) {
 	person, err := s.auth.openProof(c.Proof)
 	if err != nil {
 		return nil, parley.Refusal(err)
 	}
-	return parley.StoreCompanyLink{User: c.User, Person: person}, parley.Result{}
+	return parley.StoreSSOIdentity{User: c.User, Person: person}, parley.Result{}
 }

@@ -12,34 +12,34 @@ import (
 
 const redirectURI, office = "https://chat.example.org/", "192.0.2.1"
 
-// companyStage is a stage with company login.
-type companyStage struct {
+// ssoStage is a stage with single sign-on.
+type ssoStage struct {
 	*stage
 	provider *oidcprovider.Provider
-	logins   *CompanyLogins
+	logins   *SSOLogins
 	root     parley.Service
 }
 
-func newCompanyStage(t *testing.T) *companyStage {
-	s := &companyStage{
+func newSSOStage(t *testing.T) *ssoStage {
+	s := &ssoStage{
 		stage:    newStage(t, parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite}, "ann"),
 		provider: oidcprovider.Start(),
 	}
 	t.Cleanup(s.provider.Close)
 	s.root = s.guard.Root()
-	s.logins = s.guard.CompanyLogins(func() []string { return []string{redirectURI} })
+	s.logins = s.guard.SSOLogins(func() []string { return []string{redirectURI} })
 	s.turnOn()
 	return s
 }
 
-func (s *companyStage) turnOn() {
-	s.must(s.root, parley.SetCompanyLogin{Provider: parley.CompanyProvider{
+func (s *ssoStage) turnOn() {
+	s.must(s.root, parley.SetSSO{Provider: parley.SSOProvider{
 		Name: "Acme", Issuer: s.provider.URL, ClientID: oidcprovider.ClientID, ClientSecret: oidcprovider.ClientSecret,
 	}})
 }
 
 // prove logs a person with a verified address in at the provider.
-func (s *companyStage) prove(subject, address string) parley.CompanyProof {
+func (s *ssoStage) prove(subject, address string) parley.SSOProof {
 	s.t.Helper()
 	attempt, err := s.logins.Begin(s.ctx, office, redirectURI)
 	if err != nil {
@@ -48,7 +48,7 @@ func (s *companyStage) prove(subject, address string) parley.CompanyProof {
 	login := oidcprovider.Person(subject, address)
 	login.IDToken = oidcprovider.Claims{"exp": s.fake.Now().Add(time.Hour).Unix()}
 	code, state := s.provider.Authorize(attempt.URL, login)
-	proof, err := s.logins.Finish(s.ctx, office, parley.CompanyCallback{
+	proof, err := s.logins.Finish(s.ctx, office, parley.SSOCallback{
 		RedirectURI: redirectURI, Verifier: attempt.Verifier, State: state, Code: parley.Secret(code),
 	})
 	if err != nil {
@@ -58,7 +58,7 @@ func (s *companyStage) prove(subject, address string) parley.CompanyProof {
 }
 
 // enter trades a proof for a ticket, which must be that of user.
-func (s *companyStage) enter(proof parley.CompanyProof, newUser, user string) parley.Credentials {
+func (s *ssoStage) enter(proof parley.SSOProof, newUser, user string) parley.Credentials {
 	s.t.Helper()
 	ticket, err := s.logins.LogIn(s.ctx, office, proof.Text, newUser)
 	if err != nil || ticket.User != user {
@@ -67,14 +67,14 @@ func (s *companyStage) enter(proof parley.CompanyProof, newUser, user string) pa
 	return parley.Credentials{Token: ticket.Ticket}
 }
 
-func (s *companyStage) wantNoEntry(proof parley.Secret, newUser string, want parley.Reason) {
+func (s *ssoStage) wantNoEntry(proof parley.Secret, newUser string, want parley.Reason) {
 	s.t.Helper()
 	if ticket, err := s.logins.LogIn(s.ctx, office, proof, newUser); parley.ReasonOf(err) != want {
 		s.t.Errorf("logged in as %q, %v; want %s", ticket.User, err, want)
 	}
 }
 
-func (s *companyStage) wantRefused(svc parley.Service, c parley.Command, want parley.Reason) {
+func (s *ssoStage) wantRefused(svc parley.Service, c parley.Command, want parley.Reason) {
 	s.t.Helper()
 	r, err := parley.Do(s.ctx, svc, parley.Request{Command: c})
 	if err == nil {
@@ -85,14 +85,14 @@ func (s *companyStage) wantRefused(svc parley.Service, c parley.Command, want pa
 	}
 }
 
-func (s *companyStage) wantNoLogin(c parley.Credentials) {
+func (s *ssoStage) wantNoLogin(c parley.Credentials) {
 	s.t.Helper()
 	if _, id, err := s.guard.Login(s.ctx, c); parley.CodeOf(err) != parley.CodeUnauthenticated {
 		s.t.Errorf("logged in as %q, %v", id.User, err)
 	}
 }
 
-func (s *companyStage) issueToken(svc parley.Service, user string) parley.Credentials {
+func (s *ssoStage) issueToken(svc parley.Service, user string) parley.Credentials {
 	s.t.Helper()
 	var token parley.Token
 	text := token.Issue(user)
@@ -100,18 +100,18 @@ func (s *companyStage) issueToken(svc parley.Service, user string) parley.Creden
 	return parley.Credentials{Token: text}
 }
 
-func (s *companyStage) advance(d time.Duration) {
+func (s *ssoStage) advance(d time.Duration) {
 	later := s.fake.Now().Add(d)
 	s.fake.Clock = func() time.Time { return later }
 }
 
-func TestOnlyCompanyLoginSetsTheFirstPassword(t *testing.T) {
-	s := newCompanyStage(t)
+func TestOnlySSOLoginSetsTheFirstPassword(t *testing.T) {
+	s := newSSOStage(t)
 	proof := s.prove("1", "Carl@example.org")
 	if proof.User != "" || proof.SuggestedName != "Carl" || proof.Address != "carl@example.org" {
 		t.Errorf("the first login: %+v", proof)
 	}
-	s.wantNoEntry(proof.Text, "", parley.ReasonCompanyNameNeeded)
+	s.wantNoEntry(proof.Text, "", parley.ReasonSSONameNeeded)
 	s.wantNoEntry(proof.Text, "#carl", parley.ReasonNameIsRoom)
 	carl := s.login(s.enter(proof, "Carl", "Carl"))
 	token := s.login(s.issueToken(carl, "carl"))
@@ -120,7 +120,7 @@ func TestOnlyCompanyLoginSetsTheFirstPassword(t *testing.T) {
 	}
 	hasPassword := func() bool {
 		r, err := parley.Ask(s.ctx, s.root, parley.Accounts{Pattern: "Carl"})
-		if err != nil || !r.Accounts[0].CompanyLinked {
+		if err != nil || !r.Accounts[0].SSOLinked {
 			t.Fatalf("%+v, %v", r.Accounts, err)
 		}
 		return r.Accounts[0].HasPassword
@@ -148,9 +148,9 @@ func TestOnlyCompanyLoginSetsTheFirstPassword(t *testing.T) {
 }
 
 func TestEqualNameAndAddressMakeNobodyAnn(t *testing.T) {
-	s := newCompanyStage(t)
+	s := newSSOStage(t)
 	s.wantNoEntry(s.prove("1", "ann@example.org").Text, "ann", parley.CodeNameTaken.Reason())
-	s.must(s.as["ann"], parley.LinkCompanyLogin{User: "ann", Proof: s.prove("1", "ann@example.org").Text})
+	s.must(s.as["ann"], parley.LinkSSOIdentity{User: "ann", Proof: s.prove("1", "ann@example.org").Text})
 	s.enter(s.prove("1", "married@example.org"), "ignored", "ann")
 	s.enter(s.prove("1", "ann@example.org"), "", "ann")
 
@@ -158,7 +158,7 @@ func TestEqualNameAndAddressMakeNobodyAnn(t *testing.T) {
 	if impostor.User != "" {
 		t.Errorf("another sub is %s", impostor.User)
 	}
-	s.wantNoEntry(impostor.Text, "", parley.ReasonCompanyNameNeeded)
+	s.wantNoEntry(impostor.Text, "", parley.ReasonSSONameNeeded)
 	s.wantNoEntry(impostor.Text, "ANN", parley.CodeNameTaken.Reason())
 	s.enter(impostor, "ann2", "ann2")
 
@@ -166,45 +166,45 @@ func TestEqualNameAndAddressMakeNobodyAnn(t *testing.T) {
 	t.Cleanup(s.provider.Close)
 	s.turnOn()
 	sameSub := s.prove("1", "ann@example.org")
-	s.wantNoEntry(sameSub.Text, "", parley.ReasonCompanyNameNeeded)
-	s.must(s.as["ann"], parley.LinkCompanyLogin{User: "ann", Proof: sameSub.Text})
+	s.wantNoEntry(sameSub.Text, "", parley.ReasonSSONameNeeded)
+	s.must(s.as["ann"], parley.LinkSSOIdentity{User: "ann", Proof: sameSub.Text})
 	s.enter(sameSub, "", "ann")
 }
 
 func TestLinkNeedsThePasswordAndIsUnique(t *testing.T) {
-	s := newCompanyStage(t)
-	link := parley.LinkCompanyLogin{User: "ann", Proof: s.prove("1", "ann@example.org").Text}
+	s := newSSOStage(t)
+	link := parley.LinkSSOIdentity{User: "ann", Proof: s.prove("1", "ann@example.org").Text}
 	s.wantRefused(s.as["any"], link, parley.ReasonLoginRequired)
 	s.wantRefused(s.as["bob"], link, parley.ReasonOtherUser)
 	s.wantRefused(s.as["ful"], link, parley.ReasonPasswordLoginRequired)
 	s.must(s.as["ann"], link)
 	s.must(s.as["ann"], link)
-	s.wantRefused(s.as["bob"], parley.LinkCompanyLogin{User: "bob", Proof: link.Proof}, parley.ReasonAlreadyLinked)
-	s.wantRefused(s.as["ann"], parley.LinkCompanyLogin{User: "ann", Proof: s.prove("2", "").Text}, parley.ReasonAlreadyLinked)
+	s.wantRefused(s.as["bob"], parley.LinkSSOIdentity{User: "bob", Proof: link.Proof}, parley.ReasonAlreadyLinked)
+	s.wantRefused(s.as["ann"], parley.LinkSSOIdentity{User: "ann", Proof: s.prove("2", "").Text}, parley.ReasonAlreadyLinked)
 }
 
 func TestReservedUserGoesToOneVerifiedAddress(t *testing.T) {
-	s := newCompanyStage(t)
-	s.must(s.root, parley.SetCompanyAddress{User: "guest", Address: "Kim@example.org"})
-	s.wantRefused(s.root, parley.SetCompanyAddress{User: "bob", Address: "kim@example.org"}, parley.ReasonAlreadyLinked)
-	s.wantRefused(s.root, parley.SetCompanyAddress{User: "bob", Address: ""}, parley.ReasonBadAddress)
+	s := newSSOStage(t)
+	s.must(s.root, parley.SetSSOAddress{User: "guest", Address: "Kim@example.org"})
+	s.wantRefused(s.root, parley.SetSSOAddress{User: "bob", Address: "kim@example.org"}, parley.ReasonAlreadyLinked)
+	s.wantRefused(s.root, parley.SetSSOAddress{User: "bob", Address: ""}, parley.ReasonBadAddress)
 	for _, address := range []string{"", "\u212Aim@example.org"} {
-		s.wantNoEntry(s.prove("3", address).Text, "", parley.ReasonCompanyNameNeeded)
+		s.wantNoEntry(s.prove("3", address).Text, "", parley.ReasonSSONameNeeded)
 	}
 	second := s.prove("2", "kim@example.org")
 	s.issueToken(s.login(s.enter(s.prove("1", "kim@example.org"), "", "guest")), "guest")
-	s.wantNoEntry(second.Text, "", parley.ReasonCompanyNameNeeded)
+	s.wantNoEntry(second.Text, "", parley.ReasonSSONameNeeded)
 
 	s.must(s.root, parley.DeleteUser{Name: "guest"})
 	s.must(s.root, parley.CreateUser{Name: "guest", Password: "somebody else's"})
-	s.wantNoEntry(s.prove("1", "kim@example.org").Text, "", parley.ReasonCompanyNameNeeded)
+	s.wantNoEntry(s.prove("1", "kim@example.org").Text, "", parley.ReasonSSONameNeeded)
 }
 
 func TestDisabledUserStaysDisabled(t *testing.T) {
-	s := newCompanyStage(t)
+	s := newSSOStage(t)
 	ticket := s.enter(s.prove("1", "carl@example.org"), "carl", "carl")
 	carl := s.login(ticket)
-	s.must(s.root, parley.SetCompanyAddress{User: "bob", Address: "bob@example.org"})
+	s.must(s.root, parley.SetSSOAddress{User: "bob", Address: "bob@example.org"})
 	for user, subject := range map[string]string{"carl": "1", "bob": "2"} {
 		s.must(s.root, parley.SetDisabled{User: user, Disabled: true})
 		s.wantNoEntry(s.prove(subject, user+"@example.org").Text, "another", parley.ReasonUserDisabled)
@@ -215,20 +215,20 @@ func TestDisabledUserStaysDisabled(t *testing.T) {
 
 // An intruder may hold a proof, a ticket, and a connection that has logged in with it.
 func TestProofsAndTicketsEnd(t *testing.T) {
-	for name, end := range map[string]func(*companyStage){
-		"after ten minutes": func(s *companyStage) { s.advance(companyLifetime) },
-		"with the settings": func(s *companyStage) {
-			s.must(s.root, parley.SetCompanyLogin{})
+	for name, end := range map[string]func(*ssoStage){
+		"after ten minutes": func(s *ssoStage) { s.advance(ssoLifetime) },
+		"with the settings": func(s *ssoStage) {
+			s.must(s.root, parley.SetSSO{})
 			s.turnOn()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newCompanyStage(t)
+			s := newSSOStage(t)
 			proof := s.prove("1", "carl@example.org")
 			ticket := s.enter(proof, "carl", "carl")
 			carl := s.login(ticket)
 			end(s)
-			s.wantNoEntry(proof.Text, "", parley.ReasonBadCompanyProof)
+			s.wantNoEntry(proof.Text, "", parley.ReasonBadSSOProof)
 			s.wantNoLogin(ticket)
 			s.wantRefused(carl, parley.AddToken{User: "carl"}, parley.ReasonLoginExpired)
 			s.wantRefused(carl, parley.SetPassword{User: "carl", New: "the intruder's"}, parley.ReasonLoginExpired)
@@ -237,27 +237,27 @@ func TestProofsAndTicketsEnd(t *testing.T) {
 }
 
 func TestProofCannotBeForged(t *testing.T) {
-	s := newCompanyStage(t)
+	s := newSSOStage(t)
 	proof := s.prove("1", "carl@example.org")
 	ticket := s.enter(proof, "carl", "carl").Token
 	changed := []byte(proof.Text)
 	changed[len(changed)/2] ^= 'A' ^ 'B'
 	for _, forged := range []parley.Secret{"", proofPrefix, parley.Secret(changed), proofPrefix + ticket[len(ticketPrefix):]} {
-		s.wantNoEntry(forged, "eve", parley.ReasonBadCompanyProof)
+		s.wantNoEntry(forged, "eve", parley.ReasonBadSSOProof)
 	}
 	s.wantNoLogin(parley.Credentials{Token: ticketPrefix + proof.Text[len(proofPrefix):]})
 }
 
 func TestAnonymousClientsCannotFloodTheProvider(t *testing.T) {
-	s := newCompanyStage(t)
+	s := newSSOStage(t)
 	if _, err := s.logins.Begin(s.ctx, office, "https://evil.example.org/"); parley.ReasonOf(err) != parley.ReasonBadRedirectURI {
 		t.Errorf("a foreign redirect URI: %v", err)
 	}
 	const attacker = "198.51.100.1"
 	limiter := s.guard.limiter
-	limiter.counts[limiter.keys(parley.Credentials{Address: attacker}).address].company.full = 24 * time.Hour
+	limiter.counts[limiter.keys(parley.Credentials{Address: attacker}).address].sso.full = 24 * time.Hour
 	_, errBegin := s.logins.Begin(s.ctx, attacker, redirectURI)
-	_, errFinish := s.logins.Finish(s.ctx, attacker, parley.CompanyCallback{RedirectURI: redirectURI})
+	_, errFinish := s.logins.Finish(s.ctx, attacker, parley.SSOCallback{RedirectURI: redirectURI})
 	for _, err := range []error{errBegin, errFinish} {
 		if parley.ReasonOf(err) != parley.ReasonLoginRateLimit {
 			t.Errorf("with an empty bucket: %v", err)
@@ -268,20 +268,20 @@ func TestAnonymousClientsCannotFloodTheProvider(t *testing.T) {
 	}
 }
 
-func TestCompanyLoginNeedsAClosedCluster(t *testing.T) {
-	s := newCompanyStage(t)
+func TestSSOLoginNeedsAClosedCluster(t *testing.T) {
+	s := newSSOStage(t)
 	open := parley.SetPolicy{Change: parley.Policy{Auth: parley.AuthRequired}.AsChange()}
 	s.wantRefused(s.root, open, parley.ReasonBadPolicy)
-	provider := s.fake.CompanySettings().Provider
-	s.must(s.root, parley.SetCompanyLogin{})
+	provider := s.fake.SSOSettings().Provider
+	s.must(s.root, parley.SetSSO{})
 	s.must(s.root, open)
-	s.wantRefused(s.root, parley.SetCompanyLogin{Provider: provider}, parley.ReasonBadPolicy)
+	s.wantRefused(s.root, parley.SetSSO{Provider: provider}, parley.ReasonBadPolicy)
 }
 
 func TestRevokeSinceLocksOutAnIntruder(t *testing.T) {
-	s := newCompanyStage(t)
+	s := newSSOStage(t)
 	s.must(s.root, parley.SetAdministrator{User: "ann", Administrator: true})
-	s.must(s.as["ann"], parley.LinkCompanyLogin{User: "ann", Proof: s.prove("1", "ann@example.org").Text})
+	s.must(s.as["ann"], parley.LinkSSOIdentity{User: "ann", Proof: s.prove("1", "ann@example.org").Text})
 	s.enter(s.prove("3", "carl@example.org"), "carl", "carl")
 	s.advance(time.Hour)
 	since := s.fake.Now()
@@ -319,8 +319,8 @@ func TestRevokeSinceLocksOutAnIntruder(t *testing.T) {
 	s.wantRefused(asAnn, parley.Send{To: "bob", Body: "hello"}, parley.ReasonLoginExpired)
 	s.wantRefused(s.as["any"], parley.CreateUser{Name: "eve2", Password: password, Invite: invitation}, parley.CodeInviteNeeded.Reason())
 	s.wantRefused(s.as["any"], parley.ResetPassword{User: "guest", Code: spareReset, New: password}, parley.ReasonBadResetLink)
-	if _, err := s.logins.Begin(s.ctx, office, redirectURI); parley.ReasonOf(err) != parley.ReasonCompanyLoginOff {
-		t.Errorf("company login: %v", err)
+	if _, err := s.logins.Begin(s.ctx, office, redirectURI); parley.ReasonOf(err) != parley.ReasonSSOOff {
+		t.Errorf("single sign-on: %v", err)
 	}
 	for _, older := range []string{"ann", "ful", "hk"} {
 		s.must(s.login(s.creds[older]), parley.Send{To: "#room", Body: "still here"})
@@ -329,7 +329,7 @@ func TestRevokeSinceLocksOutAnIntruder(t *testing.T) {
 
 // Clients choose the IDs of their tokens, and the log names a login by a token's ID or by a position.
 func TestTokenCannotStandInForAnEndedLogin(t *testing.T) {
-	s := newCompanyStage(t)
+	s := newSSOStage(t)
 	carl := s.login(s.enter(s.prove("1", "carl@example.org"), "carl", "carl"))
 	plant := func(svc parley.Service, user string, credential uint64) {
 		var token parley.Token
@@ -341,28 +341,28 @@ func TestTokenCannotStandInForAnEndedLogin(t *testing.T) {
 	s.must(s.root, parley.SetPassword{User: "ann", New: "the thief does not know it"})
 	s.wantRefused(s.as["ann"], parley.Send{To: "#room", Body: "still here"}, parley.ReasonLoginExpired)
 	s.wantRefused(s.as["ann"], parley.AddToken{User: "ann"}, parley.ReasonLoginExpired)
-	s.wantRefused(s.as["ann"], parley.LinkCompanyLogin{User: "ann", Proof: s.prove("2", "").Text}, parley.ReasonLoginExpired)
+	s.wantRefused(s.as["ann"], parley.LinkSSOIdentity{User: "ann", Proof: s.prove("2", "").Text}, parley.ReasonLoginExpired)
 
 	account, _ = s.fake.Account("carl")
-	plant(carl, "carl", account.CompanyCredential)
-	s.must(s.root, parley.SetCompanyLogin{})
+	plant(carl, "carl", account.SSOCredential)
+	s.must(s.root, parley.SetSSO{})
 	s.wantRefused(carl, parley.AddToken{User: "carl"}, parley.ReasonLoginExpired)
 	s.wantRefused(carl, parley.SetPassword{User: "carl", New: "the intruder's"}, parley.ReasonLoginExpired)
 }
 
-func TestWebhookCannotBlockCompanyLogin(t *testing.T) {
-	s := newCompanyStage(t)
-	s.must(s.as["ann"], parley.LinkCompanyLogin{User: "ann", Proof: s.prove("1", "").Text})
+func TestWebhookCannotBlockSSOLogin(t *testing.T) {
+	s := newSSOStage(t)
+	s.must(s.as["ann"], parley.LinkSSOIdentity{User: "ann", Proof: s.prove("1", "").Text})
 	account, _ := s.fake.Account("ann")
 	webhook := parley.Token{Scope: parley.ScopeSend, Room: "#room"}
-	binary.BigEndian.PutUint64(webhook.Hash[:], account.CompanyCredential)
+	binary.BigEndian.PutUint64(webhook.Hash[:], account.SSOCredential)
 	s.must(s.as["ful"], parley.AddToken{User: "ann", Token: webhook})
 	s.issueToken(s.login(s.enter(s.prove("1", ""), "", "ann")), "ann")
 }
 
 // The thief of a password can link the user to himself, and a link outlasts a reset.
 func TestOwnerHearsOfALink(t *testing.T) {
-	s := newCompanyStage(t)
+	s := newSSOStage(t)
 	wantNotice := func(svc parley.Service, text string) {
 		t.Helper()
 		r, err := parley.Ask(s.ctx, svc, parley.Inbox{User: "ann"})
@@ -370,12 +370,12 @@ func TestOwnerHearsOfALink(t *testing.T) {
 			t.Errorf("the last message lacks %q: %+v, %v", text, r.Messages, err)
 		}
 	}
-	s.must(s.as["ann"], parley.LinkCompanyLogin{User: "ann", Proof: s.prove("1", "eve@example.org").Text})
-	wantNotice(s.as["ann"], "now linked to the company login of eve@example.org")
+	s.must(s.as["ann"], parley.LinkSSOIdentity{User: "ann", Proof: s.prove("1", "eve@example.org").Text})
+	wantNotice(s.as["ann"], "now linked to single sign-on of eve@example.org")
 
 	code, hash := parley.NewReset()
 	s.must(s.root, parley.AddReset{User: "ann", Hash: hash, Lifetime: time.Hour})
 	reset := parley.ResetPassword{User: "ann", Code: code, New: "the thief does not know it"}
 	s.must(s.as["any"], reset)
-	wantNotice(s.login(parley.Credentials{User: "ann", Password: reset.New}), "stays linked to the company login of eve@example.org")
+	wantNotice(s.login(parley.Credentials{User: "ann", Password: reset.New}), "stays linked to single sign-on of eve@example.org")
 }

@@ -7,16 +7,16 @@ import (
 	"unicode/utf8"
 )
 
-// With company login, an OpenID Connect provider lets people in. Nothing else depends on the provider: a
-// person who is in has a password and tokens like any other user. See docs/company-login.md and ADR 128.
+// With single sign-on, an OpenID Connect provider lets people in. Nothing else depends on the provider: a
+// person who is in has a password and tokens like any other user. See docs/sso.md and ADR 128.
 
 // NoPassword is the [Account].Verifier of a user who has no password and is protected nevertheless, such
-// as one who has only used company login. As in /etc/shadow, it matches nothing.
+// as one who has only used single sign-on. As in /etc/shadow, it matches nothing.
 const NoPassword = "!"
 
-// CompanyProvider describes an OpenID Connect provider, and the cluster as its client. Each text has at
+// SSOProvider describes an OpenID Connect provider, and the cluster as its client. Each text has at
 // most [MaxProviderText] bytes of UTF-8 without control characters.
-type CompanyProvider struct {
+type SSOProvider struct {
 	Name         string // for people: "Log in with Name"; not empty
 	Issuer       string // the provider's URL, exactly as in its ID tokens; not empty
 	ClientID     string // not empty
@@ -24,28 +24,28 @@ type CompanyProvider struct {
 	Group        string // only people with it in their claim "groups" get in; "": everybody
 }
 
-// The limits of the texts in company login, in bytes.
+// The limits of the texts in single sign-on, in bytes.
 const (
 	MaxProviderText = 512
 	MaxSubject      = 255 // OpenID Connect Core 1.0, section 2
 	MaxAddress      = 254 // RFC 5321, section 4.5.3.1.3
 )
 
-// CompanySettings is what a node knows about company login. No client sees it, because it has the secret.
-type CompanySettings struct {
-	Provider CompanyProvider // while company login is off, the last one without its secret
-	// Setup is the log position of the [SetCompanyLogin] that is in force, or 0 while company login is off.
+// SSOSettings is what a node knows about single sign-on. No client sees it, because it has the secret.
+type SSOSettings struct {
+	Provider SSOProvider // while single sign-on is off, the last one without its secret
+	// Setup is the log position of the [SetSSO] that is in force, or 0 while single sign-on is off.
 	// Proofs and tickets name it, so they end with it.
 	Setup  uint64
 	Synced time.Time // of the last [RecordSync]; zero if there was none
 }
 
 // On reports whether people can log in at the provider.
-func (s CompanySettings) On() bool { return s.Setup != 0 }
+func (s SSOSettings) On() bool { return s.Setup != 0 }
 
-// CompanyPerson is somebody for whom the provider has vouched.
-type CompanyPerson struct {
-	Setup   uint64 // as in CompanySettings; it selects the issuer
+// SSOPerson is somebody for whom the provider has vouched.
+type SSOPerson struct {
+	Setup   uint64 // as in SSOSettings; it selects the issuer
 	Subject string // the claim "sub", which alone identifies the person at that issuer
 	Address string // the verified email address, from [FoldAddress]; "" if there is none
 }
@@ -69,8 +69,8 @@ func FoldAddress(text string) (address string, ok bool) {
 	}, text), true
 }
 
-// CompanyAttempt is one attempt to log in at the provider. No node remembers it, so any node can finish it.
-type CompanyAttempt struct {
+// SSOAttempt is one attempt to log in at the provider. No node remembers it, so any node can finish it.
+type SSOAttempt struct {
 	URL      string // of the provider's login page, where the browser goes
 	State    string // the provider sends it back with the code
 	Verifier Secret // for PKCE (RFC 7636); the client keeps it until it is back
@@ -78,24 +78,24 @@ type CompanyAttempt struct {
 	RedirectURIs []string
 }
 
-// CompanyCallback is what a client has when the provider has sent it back.
-type CompanyCallback struct {
+// SSOCallback is what a client has when the provider has sent it back.
+type SSOCallback struct {
 	RedirectURI string // as at the start of the attempt
-	Verifier    Secret // from the CompanyAttempt
+	Verifier    Secret // from the SSOAttempt
 	State       string // from the provider
 	Code        Secret // from the provider
 }
 
-// CompanyProof is a node's word that the provider has vouched for a person.
-type CompanyProof struct {
+// SSOProof is a node's word that the provider has vouched for a person.
+type SSOProof struct {
 	Text          Secret // every node accepts it for 10 minutes
-	Address       string // as in CompanyPerson
+	Address       string // as in SSOPerson
 	User          string // the display name of the person's user; "" if there is none yet
 	SuggestedName string // for a new user; valid or "", but perhaps taken
 }
 
-// CompanyTicket is the outcome of a company login.
-type CompanyTicket struct {
+// SSOTicket is the outcome of an SSO login.
+type SSOTicket struct {
 	User string // the display name
 	// Ticket is a login for 10 minutes. Unlike other tickets, it can create tokens and set a first password.
 	Ticket      Secret
@@ -108,14 +108,14 @@ type SyncStatus struct {
 	AgeSeconds int64     `json:"age_seconds,omitzero"` // how long ago that is
 }
 
-// SetCompanyLogin turns company login on, or off if Provider is zero. It needs root. The proofs and
-// tickets of earlier company logins end. Links, passwords and tokens stay.
+// SetSSO turns single sign-on on, or off if Provider is zero. It needs root. The proofs and
+// tickets of earlier SSO logins end. Links, passwords and tokens stay.
 //
-// While company login is on, the policy must be [AuthRequired] and [RegistrationInvite]. Otherwise
+// While single sign-on is on, the policy must be [AuthRequired] and [RegistrationInvite]. Otherwise
 // anybody could take a colleague's name first, or come back after leaving the company.
 //
 // Result: [CodeOK], [CodePermissionDenied], [CodeBadRequest].
-type SetCompanyLogin struct{ Provider CompanyProvider }
+type SetSSO struct{ Provider SSOProvider }
 
 // Vouch records that the provider has vouched for a person, and stores the person's address. The person's user
 // is the linked one, or else the one that root has reserved for that address, or else a new one.
@@ -124,47 +124,47 @@ type SetCompanyLogin struct{ Provider CompanyProvider }
 // Result: [CodeOK], [CodeUnauthenticated] if the user is disabled, [CodePermissionDenied], and the
 // refusals of [CreateUser].
 type Vouch struct {
-	Person  CompanyPerson
+	Person  SSOPerson
 	NewUser string // the name for a new user; "" to create none
 }
 
-// LinkCompanyLogin lets a person log in as an existing user from now on. It needs that user's login with
+// LinkSSOIdentity lets a person log in as an existing user from now on. It needs that user's login with
 // the password, so that a stolen token cannot be turned into lasting access.
 //
 // Result: [CodeOK], [CodeUnauthenticated], [CodePermissionDenied].
-type LinkCompanyLogin struct {
+type LinkSSOIdentity struct {
 	User  string
-	Proof Secret // the text of a [CompanyProof]
+	Proof Secret // the text of a [SSOProof]
 }
 
-// StoreCompanyLink is the replicated form of [LinkCompanyLogin].
+// StoreSSOIdentity is the replicated form of [LinkSSOIdentity].
 //
-// Result: as for LinkCompanyLogin.
-type StoreCompanyLink struct {
+// Result: as for LinkSSOIdentity.
+type StoreSSOIdentity struct {
 	User   string
-	Person CompanyPerson
+	Person SSOPerson
 }
 
-// SetCompanyAddress sets the address by which the company knows a user. It needs root. If the user is not
+// SetSSOAddress sets the address by which the company knows a user. It needs root. If the user is not
 // linked to a person at the current issuer, the first person without a user who logs in with that verified
 // address gets this one.
 //
 // Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied], [CodeBadRequest].
-type SetCompanyAddress struct{ User, Address string }
+type SetSSOAddress struct{ User, Address string }
 
-// UnlinkCompanyLogin deletes a user's link and address. It needs root.
+// UnlinkSSOIdentity deletes a user's link and address. It needs root.
 //
 // Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied], [CodeBadRequest] if the user has no link.
-type UnlinkCompanyLogin struct{ User string }
+type UnlinkSSOIdentity struct{ User string }
 
 // RecordSync records that the linked users have just been compared with the list of all who work at the
-// company. It needs root.
+// sso. It needs root.
 //
 // Result: [CodeOK], [CodePermissionDenied].
 type RecordSync struct{}
 
 // RevokeSince locks out an intruder who has controlled the provider. It needs root. In one step, it turns
-// company login off, and ends all passwords, tokens, webhooks and devices that were made since a time, and
+// single sign-on off, and ends all passwords, tokens, webhooks and devices that were made since a time, and
 // all invitations and reset links of administrators.
 //
 // It concerns users without a link, too, because an intruder can reach them through an administrator.
@@ -174,42 +174,42 @@ type RevokeSince struct {
 	Since time.Time // in the cluster's time
 }
 
-// Refusals of company login.
+// Refusals of single sign-on.
 var (
-	CompanyLoginOff = Result{Code: CodePermissionDenied, Reason: ReasonCompanyLoginOff,
-		Detail: "company login is turned off: log in with your Parley password"}
-	BadCompanyProof = Result{Code: CodePermissionDenied, Reason: ReasonBadCompanyProof,
-		Detail: "this company login has expired: begin it again"}
+	SSOOff = Result{Code: CodePermissionDenied, Reason: ReasonSSOOff,
+		Detail: "single sign-on is turned off: log in with your Parley password"}
+	BadSSOProof = Result{Code: CodePermissionDenied, Reason: ReasonBadSSOProof,
+		Detail: "this SSO login has expired: begin it again"}
 	UserDisabled = Result{Code: CodeUnauthenticated, Reason: ReasonUserDisabled,
 		Detail: "an administrator has disabled this user"}
 )
 
-func (SetCompanyLogin) command()    {}
-func (Vouch) command()              {}
-func (LinkCompanyLogin) command()   {}
-func (StoreCompanyLink) command()   {}
-func (SetCompanyAddress) command()  {}
-func (UnlinkCompanyLogin) command() {}
-func (RecordSync) command()         {}
-func (RevokeSince) command()        {}
+func (SetSSO) command()            {}
+func (Vouch) command()             {}
+func (LinkSSOIdentity) command()   {}
+func (StoreSSOIdentity) command()  {}
+func (SetSSOAddress) command()     {}
+func (UnlinkSSOIdentity) command() {}
+func (RecordSync) command()        {}
+func (RevokeSince) command()       {}
 
 // Key returns "", because the provider belongs to no user.
-func (SetCompanyLogin) Key() string { return "" }
+func (SetSSO) Key() string { return "" }
 
 // Key returns the name for a new user as given, not case-folded.
 func (c Vouch) Key() string { return c.NewUser }
 
 // Key returns the user as given, not case-folded.
-func (c LinkCompanyLogin) Key() string { return c.User }
+func (c LinkSSOIdentity) Key() string { return c.User }
 
 // Key returns the user as given, not case-folded.
-func (c StoreCompanyLink) Key() string { return c.User }
+func (c StoreSSOIdentity) Key() string { return c.User }
 
 // Key returns the user as given, not case-folded.
-func (c SetCompanyAddress) Key() string { return c.User }
+func (c SetSSOAddress) Key() string { return c.User }
 
 // Key returns the user as given, not case-folded.
-func (c UnlinkCompanyLogin) Key() string { return c.User }
+func (c UnlinkSSOIdentity) Key() string { return c.User }
 
 // Key returns "", because the command concerns all users.
 func (RecordSync) Key() string { return "" }

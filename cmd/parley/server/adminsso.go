@@ -13,27 +13,27 @@ import (
 	"github.com/parley-chat/parley/transport/auth/openid"
 )
 
-// companyActions returns the actions for company login.
-func (v *server) companyActions() map[string]adminAction {
+// ssoActions returns the actions for single sign-on.
+func (v *server) ssoActions() map[string]adminAction {
 	return map[string]adminAction{
-		"company-login":     func(ctx context.Context, _ AdminArgs) (any, error) { return v.companyLogin(ctx) },
-		"company-login-set": func(ctx context.Context, a AdminArgs) (any, error) { return v.setCompanyLogin(ctx, a) },
-		"company-login-off": func(ctx context.Context, _ AdminArgs) (any, error) {
-			return v.changeCompanyLogin(ctx, parley.CompanyProvider{})
+		"sso":     func(ctx context.Context, _ AdminArgs) (any, error) { return v.ssoLogin(ctx) },
+		"sso-set": func(ctx context.Context, a AdminArgs) (any, error) { return v.setSSO(ctx, a) },
+		"sso-off": func(ctx context.Context, _ AdminArgs) (any, error) {
+			return v.changeSSOLogin(ctx, parley.SSOProvider{})
 		},
-		"company-login-revoke": func(ctx context.Context, a AdminArgs) (any, error) { return v.revokeSince(ctx, a) },
-		"company-sync":         func(ctx context.Context, a AdminArgs) (any, error) { return v.syncStaff(ctx, a) },
-		"user-link":            func(ctx context.Context, a AdminArgs) (any, error) { return v.link(ctx, a) },
+		"sso-revoke": func(ctx context.Context, a AdminArgs) (any, error) { return v.revokeSince(ctx, a) },
+		"sso-sync":   func(ctx context.Context, a AdminArgs) (any, error) { return v.syncStaff(ctx, a) },
+		"user-link":  func(ctx context.Context, a AdminArgs) (any, error) { return v.link(ctx, a) },
 		"user-unlink": func(ctx context.Context, a AdminArgs) (any, error) {
-			_, err := do(ctx, v.adminSession, parley.UnlinkCompanyLogin{User: a.User})
+			_, err := do(ctx, v.adminSession, parley.UnlinkSSOIdentity{User: a.User})
 			return map[string]string{"user": a.User}, err
 		},
 	}
 }
 
-// AdminCompanyLogin is the result of the actions "company-login", "company-login-set" and "company-login-off".
-// While company login is off, it describes the last provider, if there was one.
-type AdminCompanyLogin struct {
+// AdminSSO is the result of the actions "sso", "sso-set" and "sso-off".
+// While single sign-on is off, it describes the last provider, if there was one.
+type AdminSSO struct {
 	On           bool               `json:"on"`
 	Name         string             `json:"name,omitempty"`
 	Issuer       string             `json:"issuer,omitempty"`
@@ -44,38 +44,38 @@ type AdminCompanyLogin struct {
 	Sync         *parley.SyncStatus `json:"sync,omitempty"`
 }
 
-func (v *server) companyLogin(ctx context.Context) (AdminCompanyLogin, error) {
+func (v *server) ssoLogin(ctx context.Context) (AdminSSO, error) {
 	err := v.catchUp(ctx)
-	s := v.node.CompanySettings()
-	return AdminCompanyLogin{
+	s := v.node.SSOSettings()
+	return AdminSSO{
 		On: s.On(), Name: s.Provider.Name, Issuer: s.Provider.Issuer, ClientID: s.Provider.ClientID, Group: s.Provider.Group,
 		HasSecret: s.Provider.ClientSecret != "", RedirectURIs: v.redirectURIs(), Sync: v.node.SyncStatus(),
 	}, err
 }
 
-// setCompanyLogin asks the provider first, so that root finds a mistake before the users do.
-func (v *server) setCompanyLogin(ctx context.Context, a AdminArgs) (AdminCompanyLogin, error) {
+// setSSO asks the provider first, so that root finds a mistake before the users do.
+func (v *server) setSSO(ctx context.Context, a AdminArgs) (AdminSSO, error) {
 	issuer, err := url.Parse(a.Issuer)
 	if err != nil || !openid.IsIssuer(a.Issuer) {
-		return AdminCompanyLogin{}, parley.Errorf(parley.CodeBadRequest,
+		return AdminSSO{}, parley.Errorf(parley.CodeBadRequest,
 			"%.80q is no issuer: use a URL such as https://login.example.org; http works only for this machine", a.Issuer).
 			WithReason(parley.ReasonBadPolicy)
 	}
 	if err := new(openid.Client).Check(ctx, a.Issuer); err != nil {
-		return AdminCompanyLogin{}, parley.Errorf(parley.CodeBadRequest,
+		return AdminSSO{}, parley.Errorf(parley.CodeBadRequest,
 			"%v; nothing has changed: check the issuer, and that the nodes can reach it", err).WithReason(parley.ReasonBadPolicy)
 	}
-	return v.changeCompanyLogin(ctx, parley.CompanyProvider{
+	return v.changeSSOLogin(ctx, parley.SSOProvider{
 		Name: cmp.Or(a.ProviderName, issuer.Hostname()), Issuer: a.Issuer,
 		ClientID: a.ClientID, ClientSecret: parley.Secret(a.ClientSecret), Group: a.Group,
 	})
 }
 
-func (v *server) changeCompanyLogin(ctx context.Context, p parley.CompanyProvider) (AdminCompanyLogin, error) {
-	if _, err := do(ctx, v.adminSession, parley.SetCompanyLogin{Provider: p}); err != nil {
-		return AdminCompanyLogin{}, err
+func (v *server) changeSSOLogin(ctx context.Context, p parley.SSOProvider) (AdminSSO, error) {
+	if _, err := do(ctx, v.adminSession, parley.SetSSO{Provider: p}); err != nil {
+		return AdminSSO{}, err
 	}
-	return v.companyLogin(ctx)
+	return v.ssoLogin(ctx)
 }
 
 // redirectURIs returns the URLs of the web client, spelled as a browser does: providers compare them exactly.
@@ -107,17 +107,17 @@ type AdminLink struct {
 }
 
 func (v *server) link(ctx context.Context, a AdminArgs) (AdminLink, error) {
-	if _, err := do(ctx, v.adminSession, parley.SetCompanyAddress{User: a.User, Address: a.Address}); err != nil {
+	if _, err := do(ctx, v.adminSession, parley.SetSSOAddress{User: a.User, Address: a.Address}); err != nil {
 		return AdminLink{}, err
 	}
 	if err := v.catchUp(ctx); err != nil {
 		return AdminLink{}, err
 	}
 	account, err := v.node.Account(a.User)
-	return AdminLink{User: account.Name, Address: account.CompanyAddress, Linked: account.CompanyLinked}, err
+	return AdminLink{User: account.Name, Address: account.SSOAddress, Linked: account.SSOLinked}, err
 }
 
-// AdminRevocation is the result of the action "company-login-revoke".
+// AdminRevocation is the result of the action "sso-revoke".
 type AdminRevocation struct {
 	Since       time.Time            `json:"since"`
 	Revoked     bool                 `json:"revoked"`     // false without AdminArgs.Yes: nothing has changed
@@ -138,7 +138,7 @@ func (v *server) revokeSince(ctx context.Context, a AdminArgs) (AdminRevocation,
 	if r.Credentials, err = v.node.CredentialsSince(a.Since); err != nil {
 		return r, err
 	}
-	for _, l := range v.node.CompanyLinks() {
+	for _, l := range v.node.SSOIdentities() {
 		if !l.Created.Before(a.Since) {
 			r.Linked = append(r.Linked, l.User)
 		}

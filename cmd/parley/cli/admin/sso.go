@@ -19,28 +19,28 @@ import (
 	"github.com/parley-chat/parley/internal/transcript"
 )
 
-func (r *adminCmd) companyLoginCmd() *cobra.Command {
+func (r *adminCmd) ssoCmd() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "company-login",
+		Use:   "sso",
 		Short: "Let people log in at the company's OpenID Connect provider",
-		Long: `Company-login shows the provider at which people log in, and the redirect URIs to register
+		Long: `SSO shows the provider at which people log in, and the redirect URIs to register
 there. It also shows them before a provider is set.
 
 The provider only lets people in. Passwords and tokens work while it is down, and
 'parley admin sync' disables those who have left.`,
 		Args: cli.OnlySubcommands,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runAction(cmd, r, "company-login", server.AdminArgs{}, r.showCompanyLogin)
+			return runAction(cmd, r, "sso", server.AdminArgs{}, r.showSSOLogin)
 		},
 	}
-	cmd.AddCommand(r.setCompanyLoginCmd(), r.revokeSinceCmd(), &cobra.Command{
+	cmd.AddCommand(r.setSSOCmd(), r.revokeSinceCmd(), &cobra.Command{
 		Use:   "off",
-		Short: "Turn company login off; passwords, tokens and links stay",
+		Short: "Turn single sign-on off; passwords, tokens and links stay",
 		Args:  cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runRestriction(cmd, r, "company-login-off", server.AdminArgs{}, func(server.AdminCompanyLogin) error {
-				_, err := fmt.Fprintln(r.Stdout, "company login is off\n"+
-					"Passwords and tokens still work. After a break-in, see 'parley admin company-login revoke --help'.")
+			return runRestriction(cmd, r, "sso-off", server.AdminArgs{}, func(server.AdminSSO) error {
+				_, err := fmt.Fprintln(r.Stdout, "single sign-on is off\n"+
+					"Passwords and tokens still work. After a break-in, see 'parley admin sso revoke --help'.")
 				return err
 			})
 		},
@@ -48,12 +48,12 @@ The provider only lets people in. Passwords and tokens work while it is down, an
 	return cmd
 }
 
-func (r *adminCmd) setCompanyLoginCmd() *cobra.Command {
+func (r *adminCmd) setSSOCmd() *cobra.Command {
 	var args server.AdminArgs
 	var secretFile string
 	cmd := &cobra.Command{
 		Use:   "set --issuer URL --client-id ID --client-secret-file FILE",
-		Short: "Turn company login on, or replace all its settings",
+		Short: "Turn single sign-on on, or replace all its settings",
 		Long: `Set checks that the provider answers, stores the settings for all nodes, and prints the
 redirect URIs to register at the provider. No node needs a restart.
 
@@ -74,7 +74,7 @@ Whoever controls the provider can then log in as any linked user.`,
 			if secret == "" {
 				fmt.Fprintln(r.Stderr, "warning: without --client-secret-file, the provider must know Parley as a public client")
 			}
-			return runAction(cmd, r, "company-login-set", args, r.showCompanyLogin)
+			return runAction(cmd, r, "sso-set", args, r.showSSOLogin)
 		},
 	}
 	f := cmd.Flags()
@@ -90,8 +90,8 @@ Whoever controls the provider can then log in as any linked user.`,
 // checkReplacement guards against two mistakes in settings that replace earlier ones: a forgotten setting, and
 // another issuer.
 func (r *adminCmd) checkReplacement(cmd *cobra.Command, args server.AdminArgs) error {
-	var old server.AdminCompanyLogin
-	if err := r.call(cmd.Context(), "company-login", server.AdminArgs{}, &old); err != nil {
+	var old server.AdminSSO
+	if err := r.call(cmd.Context(), "sso", server.AdminArgs{}, &old); err != nil {
 		return err
 	}
 	if old.Group != "" && !cmd.Flags().Changed("group") {
@@ -111,10 +111,10 @@ func (r *adminCmd) checkReplacement(cmd *cobra.Command, args server.AdminArgs) e
 	return nil
 }
 
-func (r *adminCmd) showCompanyLogin(c server.AdminCompanyLogin) error {
-	lines := []string{"company login is off"}
+func (r *adminCmd) showSSOLogin(c server.AdminSSO) error {
+	lines := []string{"single sign-on is off"}
 	if c.On {
-		lines = []string{"company login is on: \"Log in with " + c.Name + "\""}
+		lines = []string{"single sign-on is on: \"Log in with " + c.Name + "\""}
 	}
 	if c.Issuer != "" {
 		lines = append(lines, "issuer: "+c.Issuer, "client ID: "+c.ClientID,
@@ -136,7 +136,7 @@ func (r *adminCmd) revokeSinceCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "revoke --since TIME",
 		Short: "After a break-in at the provider, end all passwords and tokens made since then",
-		Long: `Revoke locks out an intruder who has controlled the provider. In one step, it turns company
+		Long: `Revoke locks out an intruder who has controlled the provider. In one step, it turns sso
 login off, and ends every password, token, webhook and device that was made since TIME, and
 the invitations and reset links of administrators. That concerns users without a link, too:
 an intruder can reach them through an administrator. Older passwords and tokens stay.
@@ -150,9 +150,9 @@ Without --yes, it only lists what would end.`,
 			}
 			args := server.AdminArgs{Since: t, Yes: yes}
 			if !yes {
-				return runAction(cmd, r, "company-login-revoke", args, r.showRevocation)
+				return runAction(cmd, r, "sso-revoke", args, r.showRevocation)
 			}
-			return runRestriction(cmd, r, "company-login-revoke", args, r.showRevocation)
+			return runRestriction(cmd, r, "sso-revoke", args, r.showRevocation)
 		},
 	}
 	cmd.Flags().StringVar(&since, "since", "", "a `time` before the break-in, such as "+transcript.TimeExamples)
@@ -173,11 +173,11 @@ func (r *adminCmd) showRevocation(rev server.AdminRevocation) error {
 		fmt.Fprintf(w, "linked since then, so check who they are: %s\n", cli.Escape(strings.Join(rev.Linked, ", ")))
 	}
 	if rev.Revoked {
-		fmt.Fprintln(w, "These credentials have ended, with the invitations and reset links of administrators. Company login is off.\n"+
+		fmt.Fprintln(w, "These credentials have ended, with the invitations and reset links of administrators. Single sign-on is off.\n"+
 			"Who has lost a password needs 'parley admin reset USER', or 'parley admin passwd USER'.\n"+
 			"Replace each webhook that has ended, or its alerts are lost: see 'parley token issue --help'.")
 	} else {
-		fmt.Fprintln(w, "Nothing has changed. --yes ends these credentials, and turns company login off.")
+		fmt.Fprintln(w, "Nothing has changed. --yes ends these credentials, and turns single sign-on off.")
 	}
 	return w.Flush()
 }
@@ -202,14 +202,14 @@ func (r *adminCmd) linkCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "link USER ADDRESS",
 		Short: "Give an existing user to the person with this email address at the company",
-		Long: `Link reserves a user for an email address. The first company login with that address gets
+		Long: `Link reserves a user for an email address. The first SSO login with that address gets
 the user, if the provider has verified the address and the person has no user yet.
 
 If the user is linked already, only the address that 'parley admin sync' looks for changes.`,
 		Args: cli.ExactArgs("the user's name", "the email address"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runAction(cmd, r, "user-link", server.AdminArgs{User: args[0], Address: args[1]}, func(l server.AdminLink) error {
-				format := "%s is reserved for the first company login of %s\n"
+				format := "%s is reserved for the first SSO login of %s\n"
 				if l.Linked {
 					format = "%s stays linked to the same person, and has the address %s\n"
 				}
@@ -223,7 +223,7 @@ If the user is linked already, only the address that 'parley admin sync' looks f
 func (r *adminCmd) unlinkCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "unlink USER",
-		Short: "Separate a user from company login; the password and the tokens stay",
+		Short: "Separate a user from single sign-on; the password and the tokens stay",
 		Args:  cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runRestriction(cmd, r, "user-unlink", server.AdminArgs{User: args[0]},
@@ -249,7 +249,7 @@ are also over a tenth of them. It enables nobody, and leaves users without a lin
 			if err != nil {
 				return err
 			}
-			return runRestriction(cmd, r, "company-sync", server.AdminArgs{Staff: staff, Yes: yes}, r.showSync)
+			return runRestriction(cmd, r, "sso-sync", server.AdminArgs{Staff: staff, Yes: yes}, r.showSync)
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "also disable many users, or all")

@@ -1,11 +1,11 @@
-// The company login: the way to the provider, and the questions after the return from it.
+// Single sign-on: the way to the provider, and the questions after the return from it.
 
 import { logInWithTicket, MIN_PASSWORD_LENGTH } from '../api/account.js';
 import { allNodes, cluster, login } from '../api/cluster.js';
 import {
-  admitPerson, beginCompanyLogin, companyAttempt, finishCompanyLogin, forgetCompanyAttempt, linkPerson,
-  rememberCompanyAttempt, setFirstPassword,
-} from '../api/company.js';
+  admitPerson, beginSSOLogin, ssoAttempt, finishSSOLogin, forgetSSOAttempt, linkPerson,
+  rememberSSOAttempt, setFirstPassword,
+} from '../api/sso.js';
 import { asRefusal, Refusal } from '../api/errors.js';
 import { sleep } from '../lib/async.js';
 import { sentence } from '../lib/format.js';
@@ -14,8 +14,8 @@ import { installWorker } from '../model/profile.js';
 import { $, $input, button, checkbox, make, onSubmit, setChildren, submitButton } from './dom.js';
 import { forgetLink } from './router.js';
 
-/** @typedef {import('../api/company.js').Admission} Admission */
-/** @typedef {import('../api/company.js').Person} Person */
+/** @typedef {import('../api/sso.js').Admission} Admission */
+/** @typedef {import('../api/sso.js').Person} Person */
 /** @typedef {import('./dom.js').Child} Child */
 
 /** If the provider's page has not opened this long after the press, the user is told what to do instead. */
@@ -34,7 +34,7 @@ let provider = '';
  * @param {string} providerName
  * @param {string} [problem] what that line says at first
  */
-export function companyButton(label, providerName, problem = '') {
+export function ssoButton(label, providerName, problem = '') {
   const line = make('p', { className: 'wrong', role: 'alert' }, problem);
   const control = button(label, async () => {
     if (control.ariaDisabled) return;
@@ -52,10 +52,10 @@ export function companyButton(label, providerName, problem = '') {
 async function goToProvider() {
   if (cluster.alone) return `A login with ${provider} needs a majority of the nodes. ${adviceWithoutProvider()}`;
   const deadline = sleep(PROVIDER_TIMEOUT_MS);
-  const begun = await Promise.race([Promise.all([beginCompanyLogin(), prepareReturn()]), deadline]);
+  const begun = await Promise.race([Promise.all([beginSSOLogin(), prepareReturn()]), deadline]);
   if (!begun) return cluster.answers ? describeOutage() : 'No node answers. Check your connection, and try again.';
   const [{ url, state, verifier }] = begun;
-  rememberCompanyAttempt({ provider, hash: location.hash, state, verifier });
+  rememberSSOAttempt({ provider, hash: location.hash, state, verifier });
   location.assign(url);
 
   // The node has reached the provider, but this browser may not. Then the tab stays here.
@@ -96,16 +96,16 @@ function explain(error) {
 
 /** Reports whether the provider has just sent the user here, or the tab was reloaded before the last question. */
 export const isBackFromProvider = () =>
-  new URLSearchParams(location.search).has('state') || Boolean(companyAttempt()?.person);
+  new URLSearchParams(location.search).has('state') || Boolean(ssoAttempt()?.person);
 
 /**
- * Finishes a company login, with the questions that it needs. Somebody who is logged in already stays so: the login
+ * Finishes an SSO login, with the questions that it needs. Somebody who is logged in already stays so: the login
  * then links the user, or allows a first password.
  * @returns {Promise<string>} why the user is not logged in, or '' if there is nothing to say
  */
-export async function completeCompanyLogin() {
+export async function completeSSOLogin() {
   const answer = new URLSearchParams(location.search);
-  const attempt = companyAttempt();
+  const attempt = ssoAttempt();
   forgetLink('/' + (attempt?.hash ?? '')); // the code leaves the address bar and the history
   // Without this check, a link could log the user in as its author (login CSRF).
   if (!attempt || !attempt.person && answer.get('state') !== attempt.state) {
@@ -114,19 +114,19 @@ export async function completeCompanyLogin() {
 
   ({ provider } = attempt);
   $('#wait').hidden = true;
-  $('#company').hidden = false;
+  $('#sso').hidden = false;
   drawStep(`Logging in with ${provider}…`, [button('Cancel', () => location.reload(), { className: 'quiet' })]);
   try {
-    const person = attempt.person ?? await finishCompanyLogin(attempt, answer);
+    const person = attempt.person ?? await finishSSOLogin(attempt, answer);
     await (login.authorization ? continueAsUser(person) : logInAs(person));
     return '';
   } catch (error) {
     if (login.authorization) await tell('That has not worked', explain(error));
     return explain(error);
   } finally {
-    forgetCompanyAttempt();
-    $('#company').hidden = true;
-    setChildren($('#company div')); // with the passwords in it
+    forgetSSOAttempt();
+    $('#sso').hidden = true;
+    setChildren($('#sso div')); // with the passwords in it
   }
 }
 
@@ -192,7 +192,7 @@ function askForLink(person) {
 /** @param {Admission} admission */
 function askForFirstPassword(admission) {
   const onchange = () => {
-    const input = $input('#company [name=password]');
+    const input = $input('#sso [name=password]');
     input.type = input.type === 'text' ? 'password' : 'text';
   };
   return ask(`Choose a password for the day when ${provider} is down`, [
@@ -218,10 +218,10 @@ const tell = (title, text) => ask(title, [make('p', {}, text)], ['Back to the ch
  * @param {{name: string} & Record<string, unknown>} properties of the input
  */
 function stepField(label, properties) {
-  const id = `company-${properties.name}`;
+  const id = `sso-${properties.name}`;
   return make('p', {},
     make('label', { htmlFor: id }, label),
-    make('input', { id, required: true, 'aria-describedby': 'company-wrong', ...properties }));
+    make('input', { id, required: true, 'aria-describedby': 'sso-wrong', ...properties }));
 }
 
 /** @param {object} properties */
@@ -246,7 +246,7 @@ const passwordField = (label, properties) => stepField(label, { name: 'password'
  */
 function ask(title, content, [label, action], others) {
   return new Promise((resolve, reject) => {
-    const problem = make('p', { className: 'wrong', id: 'company-wrong', role: 'alert' });
+    const problem = make('p', { className: 'wrong', id: 'sso-wrong', role: 'alert' });
     const submit = submitButton(label);
     const alternatives = Object.entries(others).map(([text, other]) =>
       button(text, () => submit.ariaDisabled || resolve(other()), { className: 'quiet' }));
@@ -268,7 +268,7 @@ function ask(title, content, [label, action], others) {
 }
 
 /** @param {Refusal} refusal */
-const isOver = refusal => refusal.reason === 'BAD_COMPANY_PROOF' || refusal.class === 'UNAUTHENTICATED';
+const isOver = refusal => refusal.reason === 'BAD_SSO_PROOF' || refusal.class === 'UNAUTHENTICATED';
 
 /**
  * @param {string} title
@@ -276,6 +276,6 @@ const isOver = refusal => refusal.reason === 'BAD_COMPANY_PROOF' || refusal.clas
  */
 function drawStep(title, content) {
   const form = make('form', { ariaLabel: title }, make('h1', {}, title), content);
-  setChildren($('#company div'), form);
+  setChildren($('#sso div'), form);
   return form;
 }

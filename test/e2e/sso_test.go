@@ -35,24 +35,24 @@ func (o object) text(key string) string {
 	return text
 }
 
-// company is a cluster with company login, and its provider.
-type company struct {
+// sso is a cluster with single sign-on, and its provider.
+type sso struct {
 	t        *testing.T
 	cluster  *local.Cluster
 	provider *oidcprovider.Provider
 	seen     strings.Builder // all answers and outputs, in which the secret must not be
 }
 
-const companyPassword = "for a rainy day"
+const ssoPassword = "for a rainy day"
 
-func startCompany(t *testing.T, nodes int) *company {
-	c := &company{t: t, provider: oidcprovider.Start()}
+func startSSO(t *testing.T, nodes int) *sso {
+	c := &sso{t: t, provider: oidcprovider.Start()}
 	t.Cleanup(c.provider.Close)
 	c.cluster = harness.StartClusterWith(t, local.Config{Nodes: nodes, IRC: true, Args: harness.LongTimeoutFlags()})
 	c.admin("policy", "auth", "required")
 	c.admin("policy", "registration", "invite")
-	wait.Until(t, "the addresses of all nodes are known", func() bool { return strings.Count(c.admin("company-login"), "http://") == nodes })
-	out := c.admin("company-login", "set", "--issuer", c.provider.URL, "--client-id", oidcprovider.ClientID,
+	wait.Until(t, "the addresses of all nodes are known", func() bool { return strings.Count(c.admin("sso"), "http://") == nodes })
+	out := c.admin("sso", "set", "--issuer", c.provider.URL, "--client-id", oidcprovider.ClientID,
 		"--client-secret-file", c.file(oidcprovider.ClientSecret+"\n"), "--name", "Acme")
 	for _, n := range c.cluster.Nodes() {
 		c.wantText(out, "\n  "+redirectURIOf(n)+"\n")
@@ -62,7 +62,7 @@ func startCompany(t *testing.T, nodes int) *company {
 
 func redirectURIOf(n *local.Node) string { return "http://" + n.Client + "/" }
 
-func (c *company) file(text string) string {
+func (c *sso) file(text string) string {
 	path := filepath.Join(c.t.TempDir(), "file")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		c.t.Fatal(err)
@@ -70,7 +70,7 @@ func (c *company) file(text string) string {
 	return path
 }
 
-func (c *company) wantText(got string, parts ...string) {
+func (c *sso) wantText(got string, parts ...string) {
 	c.t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(got, part) {
@@ -80,7 +80,7 @@ func (c *company) wantText(got string, parts ...string) {
 }
 
 // admin runs a subcommand of 'parley admin' at the first node.
-func (c *company) admin(args ...string) string {
+func (c *sso) admin(args ...string) string {
 	c.t.Helper()
 	out := harness.MustAdmin(c.t, c.cluster.Nodes()[0], append([]string{"admin"}, args...)...)
 	c.seen.WriteString(out)
@@ -88,7 +88,7 @@ func (c *company) admin(args ...string) string {
 }
 
 // call makes a call in JSON, and repeats it until the cluster has answered. wantReason is "" for a success.
-func (c *company) call(n *local.Node, authorization, method string, request object, wantReason parley.Reason) (answer object) {
+func (c *sso) call(n *local.Node, authorization, method string, request object, wantReason parley.Reason) (answer object) {
 	c.t.Helper()
 	body, _ := json.Marshal(request)
 	harness.Eventually(c.t, func() error {
@@ -114,38 +114,38 @@ func (c *company) call(n *local.Node, authorization, method string, request obje
 	return answer
 }
 
-// begin logs a person in at the provider, and returns the request for FinishCompanyLogin.
-func (c *company) begin(n *local.Node, user string) object {
+// begin logs a person in at the provider, and returns the request for FinishSSOLogin.
+func (c *sso) begin(n *local.Node, user string) object {
 	c.t.Helper()
-	attempt := c.call(n, "", "BeginCompanyLogin", object{"redirectUri": redirectURIOf(n)}, "")
+	attempt := c.call(n, "", "BeginSSOLogin", object{"redirectUri": redirectURIOf(n)}, "")
 	code, state := c.provider.Authorize(attempt.text("url"), oidcprovider.Person("sub-"+user, user+"@example.org"))
 	return object{"redirectUri": redirectURIOf(n), "verifier": attempt["verifier"], "code": code, "state": state}
 }
 
 // finish ends a first login as the web client does, and returns the authorization with the user's token.
-func (c *company) finish(n *local.Node, callback object) string {
+func (c *sso) finish(n *local.Node, callback object) string {
 	c.t.Helper()
-	proof := c.call(n, "", "FinishCompanyLogin", callback, "")
-	login := c.call(n, "", "CompanyLogin", object{"proof": proof["proof"], "newUser": proof["suggestedName"]}, "")
+	proof := c.call(n, "", "FinishSSOLogin", callback, "")
+	login := c.call(n, "", "SSOLogin", object{"proof": proof["proof"], "newUser": proof["suggestedName"]}, "")
 	ticket := "Bearer " + login.text("ticket")
-	c.call(n, ticket, "SetPassword", object{"user": login["user"], "newPassword": companyPassword}, "")
+	c.call(n, ticket, "SetPassword", object{"user": login["user"], "newPassword": ssoPassword}, "")
 	return "Bearer " + c.call(n, ticket, "IssueToken", object{"user": login["user"]}, "").text("token")
 }
 
 func passwordOf(user string) string {
-	return "Basic " + base64.StdEncoding.EncodeToString([]byte(user+":"+companyPassword))
+	return "Basic " + base64.StdEncoding.EncodeToString([]byte(user+":"+ssoPassword))
 }
 
-// TestCompanyLoginNeedsNoNodeAndChatNoProvider kills the node that has begun a login, and then restarts
+// TestSSOLoginNeedsNoNodeAndChatNoProvider kills the node that has begun a login, and then restarts
 // all nodes while the provider is silent.
-func TestCompanyLoginNeedsNoNodeAndChatNoProvider(t *testing.T) {
+func TestSSOLoginNeedsNoNodeAndChatNoProvider(t *testing.T) {
 	t.Parallel()
-	c := startCompany(t, 3)
+	c := startSSO(t, 3)
 	first, other := c.cluster.Nodes()[0], c.cluster.Nodes()[1]
 	callback := c.begin(first, "ann")
 	first.Kill()
 	token := c.finish(other, callback)
-	c.call(other, "", "FinishCompanyLogin", callback, parley.ReasonCompanyLoginRefused)
+	c.call(other, "", "FinishSSOLogin", callback, parley.ReasonSSOLoginRefused)
 	interrupted := c.begin(other, "bob")
 
 	c.provider.Intercept(oidcprovider.PathDiscovery, oidcprovider.Silent)
@@ -168,7 +168,7 @@ func TestCompanyLoginNeedsNoNodeAndChatNoProvider(t *testing.T) {
 	}
 
 	c.provider.Close()
-	for method, request := range map[string]object{"BeginCompanyLogin": {"redirectUri": redirectURIOf(first)}, "FinishCompanyLogin": interrupted} {
+	for method, request := range map[string]object{"BeginSSOLogin": {"redirectUri": redirectURIOf(first)}, "FinishSSOLogin": interrupted} {
 		refusal := c.call(first, "", method, request, parley.ReasonProviderUnavailable)
 		c.wantText(refusal.text("message"), "Acme is not available: log in with your name and your Parley password")
 	}
@@ -176,7 +176,7 @@ func TestCompanyLoginNeedsNoNodeAndChatNoProvider(t *testing.T) {
 
 func TestSyncEndsConnectionsAndNotifications(t *testing.T) {
 	t.Parallel()
-	c := startCompany(t, 1)
+	c := startSSO(t, 1)
 	n := c.cluster.Nodes()[0]
 	phones := pushservice.New(t)
 	pushServer := httptest.NewServer(phones)
@@ -210,7 +210,7 @@ func TestSyncEndsConnectionsAndNotifications(t *testing.T) {
 	wait.Until(t, "both are notified", func() bool { return notified("ann", "#before") && notified("carl", "#before") })
 	irc := logInToIRC(t, n, "carl")
 
-	c.wantText(c.admin("status"), "company login: no list of staff yet")
+	c.wantText(c.admin("status"), "single sign-on: no list of staff yet")
 	harness.WantAdminRefused(t, n, "the list is empty", "admin", "sync", c.file("# nobody\n\n"), "--yes")
 	c.wantText(c.admin("sync", c.file("\uFEFFAnn@example.org\r\nsub-boss\r\n")),
 		"disabled carl (carl@example.org)\nwebhooks that are still valid", "cron", "in the list: 2, newly disabled: 1")
@@ -219,11 +219,11 @@ func TestSyncEndsConnectionsAndNotifications(t *testing.T) {
 	}
 	page("#after")
 	wait.Until(t, "ann is notified", func() bool { return notified("ann", "#after") })
-	proof := c.call(n, "", "FinishCompanyLogin", c.begin(n, "carl"), "")
-	c.call(n, "", "CompanyLogin", object{"proof": proof["proof"]}, parley.ReasonUserDisabled)
-	c.wantText(c.admin("status"), "company login: the last list of staff is ")
+	proof := c.call(n, "", "FinishSSOLogin", c.begin(n, "carl"), "")
+	c.call(n, "", "SSOLogin", object{"proof": proof["proof"]}, parley.ReasonUserDisabled)
+	c.wantText(c.admin("status"), "single sign-on: the last list of staff is ")
 	metrics, _ := n.Get(t.Context(), "/metrics")
-	c.wantText(metrics, "\nparley_company_sync_time_seconds 1.")
+	c.wantText(metrics, "\nparley_sso_sync_time_seconds 1.")
 	if notified("carl", "#after") {
 		t.Error("carl was notified")
 	}
@@ -231,7 +231,7 @@ func TestSyncEndsConnectionsAndNotifications(t *testing.T) {
 	_, out, warnings := harness.RunAdmin(t, n, "admin", "sync", c.file("sub-boss\ncarl@example.org\nUnauthorized\n"))
 	c.wantText(out, "disabled ann", "but disabled until 'parley admin enable USER': carl\n")
 	c.wantText(warnings, `nor the sub of a linked user: 1, such as "Unauthorized"`)
-	c.wantText(c.admin("company-login", "revoke", "--since", "1h", "--yes"), `webhooks: 1, with the labels ["cron"]`, "Replace each webhook")
+	c.wantText(c.admin("sso", "revoke", "--since", "1h", "--yes"), `webhooks: 1, with the labels ["cron"]`, "Replace each webhook")
 }
 
 // logInToIRC returns a connection that the server has welcomed.
@@ -242,7 +242,7 @@ func logInToIRC(t *testing.T, n *local.Node, user string) net.Conn {
 	}
 	t.Cleanup(func() { conn.Close() })
 	conn.SetDeadline(time.Now().Add(2 * wait.Timeout))
-	fmt.Fprintf(conn, "PASS :%s:%s\r\nNICK %[1]s\r\nUSER %[1]s 0 * :%[1]s\r\n", user, companyPassword)
+	fmt.Fprintf(conn, "PASS :%s:%s\r\nNICK %[1]s\r\nUSER %[1]s 0 * :%[1]s\r\n", user, ssoPassword)
 	for lines := bufio.NewScanner(conn); lines.Scan(); {
 		if strings.Contains(lines.Text(), " 001 ") {
 			return conn
@@ -255,36 +255,36 @@ func logInToIRC(t *testing.T, n *local.Node, user string) net.Conn {
 // TestClientSecretStaysInTheCluster also goes through the commands for links, a break-in and a restore.
 func TestClientSecretStaysInTheCluster(t *testing.T) {
 	t.Parallel()
-	c := startCompany(t, 1)
+	c := startSSO(t, 1)
 	n := c.cluster.Nodes()[0]
 	callback := c.begin(n, "ann")
 	token := c.finish(n, callback)
-	c.call(n, "", "FinishCompanyLogin", callback, parley.ReasonCompanyLoginRefused) // the provider's answer quotes the secret
+	c.call(n, "", "FinishSSOLogin", callback, parley.ReasonSSOLoginRefused) // the provider's answer quotes the secret
 	c.call(n, "", "GetPolicy", object{}, "")
 	c.wantText(c.admin("link", "ann", "married@example.org"), "ann stays linked")
-	c.wantText(c.admin("users"), "company login: married@example.org")
-	c.wantText(c.admin("company-login", "--json"), `"on":true`)
+	c.wantText(c.admin("users"), "single sign-on: married@example.org")
+	c.wantText(c.admin("sso", "--json"), `"on":true`)
 	c.admin("policy", "--json")
 	backup := c.file(c.admin("backup", "-"))
 
-	c.wantText(c.admin("company-login", "revoke", "--since", "1h"), "ann  password, tokens: 1", "Nothing has changed")
+	c.wantText(c.admin("sso", "revoke", "--since", "1h"), "ann  password, tokens: 1", "Nothing has changed")
 	c.call(n, token, "ListTokens", object{"user": "ann"}, "")
-	c.wantText(c.admin("company-login", "revoke", "--since", "1h", "--yes"), "These credentials have ended")
+	c.wantText(c.admin("sso", "revoke", "--since", "1h", "--yes"), "These credentials have ended")
 	c.call(n, token, "ListTokens", object{"user": "ann"}, parley.ReasonWrongCredentials)
-	c.call(n, "", "BeginCompanyLogin", object{"redirectUri": redirectURIOf(n)}, parley.ReasonCompanyLoginOff)
+	c.call(n, "", "BeginSSOLogin", object{"redirectUri": redirectURIOf(n)}, parley.ReasonSSOOff)
 	c.wantText(c.admin("unlink", "ann"), "unlinked ann")
-	c.admin("company-login", "set", "--issuer", c.provider.URL, "--client-id", oidcprovider.ClientID, "--client-secret-file", c.file("outdated"))
-	c.wantText(c.call(n, "", "FinishCompanyLogin", c.begin(n, "ann"), parley.ReasonCompanyLoginRefused).text("message"), "set up wrongly")
-	set := []string{"company-login", "set", "--issuer", c.provider.URL, "--client-id", "public", "--config", c.file(`name = "n1"`)}
+	c.admin("sso", "set", "--issuer", c.provider.URL, "--client-id", oidcprovider.ClientID, "--client-secret-file", c.file("outdated"))
+	c.wantText(c.call(n, "", "FinishSSOLogin", c.begin(n, "ann"), parley.ReasonSSOLoginRefused).text("message"), "set up wrongly")
+	set := []string{"sso", "set", "--issuer", c.provider.URL, "--client-id", "public", "--config", c.file(`name = "n1"`)}
 	c.wantText(c.admin(append(set, "--group", "ops")...), "Log in with 127.0.0.1")
 	_, _, refusal := harness.RunAdmin(t, n, append([]string{"admin"}, set...)...)
 	c.wantText(refusal, "give --group again")
 
 	n.Kill()
 	_, entries, _ := harness.RunParley(t, "log", "--data", n.Data)
-	c.wantText(entries, "setCompanyLogin", "ClientSecret=[secret]")
+	c.wantText(entries, "setSSO", "ClientSecret=[secret]")
 	lines, _ := n.Tail(1 << 20)
-	c.wantText(lines, "company-login-set", "invalid_grant")
+	c.wantText(lines, "sso-set", "invalid_grant")
 	for what, text := range map[string]string{"an answer or the backup": c.seen.String(), "'parley log'": entries, "the node's log": lines} {
 		if strings.Contains(text, oidcprovider.ClientSecret) {
 			t.Errorf("the secret is in %s", what)
@@ -292,20 +292,20 @@ func TestClientSecretStaysInTheCluster(t *testing.T) {
 	}
 
 	_, _, warnings := harness.RunParley(t, "restore", "--data", n.Data, "--name", n.Name, backup)
-	c.wantText(warnings, "Company login will be off")
+	c.wantText(warnings, "Single sign-on will be off")
 	if err := n.Start(); err != nil {
 		t.Fatal(err)
 	}
 	harness.WaitReady(t, c.cluster)
-	c.wantText(c.admin("company-login"), "company login is off", c.provider.URL)
-	c.wantText(c.admin("users"), "company login: married@example.org")
+	c.wantText(c.admin("sso"), "single sign-on is off", c.provider.URL)
+	c.wantText(c.admin("users"), "single sign-on: married@example.org")
 	c.call(n, token, "ListTokens", object{"user": "ann"}, "")
 	c.runCommandsOfManual()
 }
 
-// runCommandsOfManual runs the commands in docs/company-login.md, which need the user ann.
-func (c *company) runCommandsOfManual() {
-	manual, err := os.ReadFile("../../docs/company-login.md")
+// runCommandsOfManual runs the commands in docs/sso.md, which need the user ann.
+func (c *sso) runCommandsOfManual() {
+	manual, err := os.ReadFile("../../docs/sso.md")
 	commands := regexp.MustCompile(`(?m)^ *parley admin ([^#\n]+)`).FindAllSubmatch(manual, -1)
 	if len(commands) == 0 {
 		c.t.Fatal("no commands found: ", err)
@@ -322,11 +322,11 @@ func (c *company) runCommandsOfManual() {
 	}
 }
 
-func TestCompanyLoginLosesNoSettingByOmission(t *testing.T) {
+func TestSSOLoginLosesNoSettingByOmission(t *testing.T) {
 	t.Parallel()
-	c := startCompany(t, 1)
+	c := startSSO(t, 1)
 	n := c.cluster.Nodes()[0]
-	set := []string{"admin", "company-login", "set", "--issuer", c.provider.URL, "--client-id", oidcprovider.ClientID}
+	set := []string{"admin", "sso", "set", "--issuer", c.provider.URL, "--client-id", oidcprovider.ClientID}
 	_, _, refusal := harness.RunAdmin(t, n, append(set, "--name", "Acme")...)
 	c.wantText(refusal, "give --client-secret-file again")
 	_, _, refusal = harness.RunAdmin(t, n, append(set, "--client-secret-file", c.file("new"))...)
