@@ -22,12 +22,12 @@ import (
 type urgentMessage struct {
 	Urgent
 
-	To         string // the case-folded name of the room or the recipient
-	Sender     string // the case-folded name of the sender; for a webhook, of its room
-	Maker      string // the person who is charged for it: the sender, or the creator of the webhook
-	MakerGone  bool   `cbor:",omitempty"` // the creator was deleted before, so a user of that name is somebody else
-	Credential uint64 // of the sender's login; for a webhook, the ID of its token
-	Attributes parley.Attributes
+	To          string // the case-folded name of the room or the recipient
+	Sender      string // the case-folded name of the sender; for a webhook, of its room
+	Creator     string // the person who is charged for it: the sender, or the creator of the webhook
+	CreatorGone bool   `cbor:",omitempty"` // the creator was deleted before, so a user of that name is somebody else
+	Credential  uint64 // of the sender's login; for a webhook, the ID of its token
+	Attributes  parley.Attributes
 
 	Named      []string // the case-folded names after an @ in the latest text; there need be no such users
 	NamesAll   bool     // the latest text has "@all"
@@ -242,11 +242,11 @@ func (st *state) postUrgentNotice(u *urgentMessage, predicate string) {
 		switch {
 		case isRoom(u.To) && st.existedAt(u.To, u.ID):
 			n.to = u.To
-			if !u.MakerGone && st.existedAt(u.Maker, u.ID) {
-				n.mention = u.Maker
+			if !u.CreatorGone && st.existedAt(u.Creator, u.ID) {
+				n.mention = u.Creator
 			}
-		case !u.MakerGone && st.existedAt(u.Maker, u.ID):
-			n.to = u.Maker
+		case !u.CreatorGone && st.existedAt(u.Creator, u.ID):
+			n.to = u.Creator
 			if st.existedAt(u.To, u.ID) {
 				n.peer = u.To
 			}

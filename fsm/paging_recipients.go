@@ -92,9 +92,9 @@ func (a *audience) mutesRoom(user string) bool {
 	return a.room != nil && a.mutes(user, a.u.To) && user != a.room.onCall && !a.isFirst(user)
 }
 
-// mutesMaker reports whether a user has muted the person behind the message. That always holds, because
+// mutesCreator reports whether a user has muted the person behind the message. That always holds, because
 // it is the only defence against somebody who wakes others for fun.
-func (a *audience) mutesMaker(user string) bool { return a.mutes(user, a.u.Maker) }
+func (a *audience) mutesCreator(user string) bool { return a.mutes(user, a.u.Creator) }
 
 func (a *audience) mutes(user, conversation string) bool {
 	hasProfile := len(a.st.profiles.of[user].items) > 0
@@ -103,7 +103,7 @@ func (a *audience) mutes(user, conversation string) bool {
 
 // notifies reports whether a user gets the message on all devices and in all clients.
 func (a *audience) notifies(user string) bool {
-	return a.includes(user) && !a.mutesRoom(user) && !a.mutesMaker(user)
+	return a.includes(user) && !a.mutesRoom(user) && !a.mutesCreator(user)
 }
 
 func (a *audience) isReachable(user string) bool {
@@ -120,7 +120,7 @@ func (a *audience) statusOf(user string) parley.RecipientStatus {
 		return parley.RecipientSent
 	case a.mutesRoom(user):
 		return parley.RecipientMuted
-	case a.mutesMaker(user), st.disabled[user]:
+	case a.mutesCreator(user), st.disabled[user]:
 		return parley.RecipientNoDevice
 	case st.hasWorkingDevice(user):
 		return parley.RecipientPending

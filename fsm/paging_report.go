@@ -206,8 +206,8 @@ func chooseListed(all []*urgentMessage) []*urgentMessage {
 	var rounds [][]*urgentMessage // rounds[0] has each person's oldest message, and so on
 	seen := make(map[string]int)
 	for _, u := range all {
-		round := seen[u.Maker]
-		seen[u.Maker]++
+		round := seen[u.Creator]
+		seen[u.Creator]++
 		if round == len(rounds) {
 			rounds = append(rounds, nil)
 		}

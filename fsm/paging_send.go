@@ -12,9 +12,9 @@ func (st *state) isRestricted(send *sendCmd, r *room) bool {
 	return r != nil && r.settings.ModeratorsMentionAll && st.senderMembership(r, send).role < parley.RoomModerator
 }
 
-// makerOf returns the person who is charged for a message: its sender, or the creator of its webhook. gone
+// creatorOfMessage returns the person who is charged for a message: its sender, or the creator of its webhook. gone
 // is true if that creator has been deleted. The name may then be somebody else's.
-func (st *state) makerOf(send *sendCmd) (maker string, gone bool) {
+func (st *state) creatorOfMessage(send *sendCmd) (creator string, gone bool) {
 	if !send.as.isWebhook() {
 		return send.sender(), false
 	}
@@ -34,10 +34,10 @@ func (st *state) admitUrgent(send *sendCmd, r *room) reply {
 	if rep := st.admitAddressees(send, r); rep.refused() {
 		return rep
 	}
-	maker, gone := st.makerOf(send)
+	creator, gone := st.creatorOfMessage(send)
 	own := uint64(0)
 	for _, u := range st.urgent {
-		if u.Maker == maker && u.MakerGone == gone && u.Active(timeOf(st.now)) {
+		if u.Creator == creator && u.CreatorGone == gone && u.Active(timeOf(st.now)) {
 			own++
 		}
 	}
@@ -50,7 +50,7 @@ func (st *state) admitUrgent(send *sendCmd, r *room) reply {
 // newUrgent returns the state of an urgent message that has been admitted. It copies the strings, which
 // would otherwise pin the whole log entry in memory.
 func (st *state) newUrgent(send *sendCmd) *urgentMessage {
-	maker, gone := st.makerOf(send)
+	creator, gone := st.creatorOfMessage(send)
 	u := &urgentMessage{
 		Urgent: Urgent{
 			ID:      parley.MessageID(send.pos),
@@ -58,11 +58,11 @@ func (st *state) newUrgent(send *sendCmd) *urgentMessage {
 			Mailbox: strings.Clone(st.notifiedMailbox(send)),
 			From:    strings.Clone(send.senderName()),
 		},
-		To:         strings.Clone(send.to),
-		Sender:     strings.Clone(send.sender()),
-		Maker:      strings.Clone(maker),
-		MakerGone:  gone,
-		Credential: send.as.credential,
+		To:          strings.Clone(send.to),
+		Sender:      strings.Clone(send.sender()),
+		Creator:     strings.Clone(creator),
+		CreatorGone: gone,
+		Credential:  send.as.credential,
 		Attributes: parley.MakeAttributes(map[string]string{
 			parley.AttrUrgent: "true",
 			parley.AttrKind:   send.attributes().Kind(),
@@ -138,13 +138,13 @@ func (st *state) mentionInsteadOfPaging(send *sendCmd, r *room) {
 	if all || slices.ContainsFunc(named, func(user string) bool { return r.members[user].role >= parley.RoomMember }) {
 		return
 	}
-	switch maker, gone := st.makerOf(send); {
+	switch creator, gone := st.creatorOfMessage(send); {
 	case r.onCall != "":
 		send.candidates += r.onCall + " "
 	case !st.isRestricted(send, r):
 		send.candidates += parley.Everybody + " "
 	case !gone:
-		send.candidates += maker + " "
+		send.candidates += creator + " "
 	}
 }
 

@@ -129,7 +129,7 @@ func (st *state) chargeWrite(send *sendCmd, r *room, isNew bool) reply {
 	if r.writes.hour != st.hour() {
 		used = nil
 	}
-	person, gone := st.makerOf(send)
+	person, gone := st.creatorOfMessage(send)
 	if gone {
 		person += suffixDeleted
 	}

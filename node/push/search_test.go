@@ -85,18 +85,18 @@ type schedule struct {
 
 // page is an urgent message that was acknowledged.
 type page struct {
-	id              parley.MessageID
-	sent            time.Time
-	from, to, maker string
-	alert           uint64 // the fingerprint, if it is from a webhook
-	actor           *parley.Actor
-	nobodyLeft      bool // its room was deleted, and before that the creator of its webhook
+	id                parley.MessageID
+	sent              time.Time
+	from, to, creator string
+	alert             uint64 // the fingerprint, if it is from a webhook
+	actor             *parley.Actor
+	nobodyLeft        bool // its room was deleted, and before that the creator of its webhook
 }
 
 type hook struct {
 	actor   *parley.Actor
-	maker   string
-	created parley.Incarnation // of the maker
+	creator string
+	created parley.Incarnation // of the creator
 }
 
 // taken says whose device has got a notification.
@@ -212,12 +212,12 @@ func (s *schedule) text() string {
 	return pick(s, "", "", "", "@ann", "@bob", "@cy", "@dee @eve", "@nobody", "@all", "bob:") + " down"
 }
 
-func (s *schedule) page(as *parley.Actor, maker, to string, alerts []parley.Alert) {
-	if to == maker {
+func (s *schedule) page(as *parley.Actor, creator, to string, alerts []parley.Alert) {
+	if to == creator {
 		return // if its only user were deleted, nobody would be left to tell
 	}
 	attrs := map[string]string{parley.AttrUrgent: "true", parley.AttrAlerts: parley.FormatAlerts(alerts)}
-	p := &page{sent: time.Now(), from: as.User, to: to, maker: maker, actor: as}
+	p := &page{sent: time.Now(), from: as.User, to: to, creator: creator, actor: as}
 	if alerts != nil {
 		attrs[parley.AttrKind], p.alert = parley.KindNotice, alerts[0].Fingerprint
 	}
@@ -239,7 +239,7 @@ func (s *schedule) pageByWebhook(user, room string) {
 		s.hooks = append(s.hooks, hook{actor, user, s.login(user).Incarnation})
 	}
 	h := s.hooks[max(0, len(s.hooks)-1-s.rand.IntN(2))]
-	s.page(h.actor, h.maker, h.actor.User, []parley.Alert{{Fingerprint: s.rand.Uint64() | 1, State: parley.AlertStateUrgent, StartsAt: 1}})
+	s.page(h.actor, h.creator, h.actor.User, []parley.Alert{{Fingerprint: s.rand.Uint64() | 1, State: parley.AlertStateUrgent, StartsAt: 1}})
 }
 
 // answer confirms, cancels, edits, deletes or resolves one of the latest urgent messages. It may be refused.
@@ -270,7 +270,7 @@ func (s *schedule) answer(user string) {
 	case n < 5:
 		send(p.actor, pick(s, parley.KindConfirm, parley.KindRedaction), "")
 	case n < 6 && p.alert != 0:
-		s.do(s.login(p.maker), parley.RevokeToken{User: p.maker, ID: parley.TokenID(p.actor.Credential)})
+		s.do(s.login(p.creator), parley.RevokeToken{User: p.creator, ID: parley.TokenID(p.actor.Credential)})
 	default:
 		send(p.actor, parley.KindEdit, s.text())
 	}
@@ -314,7 +314,7 @@ func (s *schedule) changeRoom(user, room string) {
 	default:
 		for _, h := range s.hooks {
 			for _, p := range s.pages {
-				if p.actor == h.actor && p.to == room && s.login(h.maker).Incarnation != h.created {
+				if p.actor == h.actor && p.to == room && s.login(h.creator).Incarnation != h.created {
 					p.nobodyLeft = true
 				}
 			}
@@ -552,8 +552,8 @@ func (s *schedule) checkWanted(p *page, user string) {
 	switch {
 	case s.closers[p.id] != "":
 		s.Errorf("%s is notified of %v, which has ended", user, p.id)
-	case s.muted[[2]string{user, p.maker}] && s.login(p.maker).Incarnation != 0: // a webhook can outlive its creator
-		s.Errorf("%s is notified of %v, but has muted %s", user, p.id, p.maker)
+	case s.muted[[2]string{user, p.creator}] && s.login(p.creator).Incarnation != 0: // a webhook can outlive its creator
+		s.Errorf("%s is notified of %v, but has muted %s", user, p.id, p.creator)
 	}
 }
 
