@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/match"
 	"github.com/parley-chat/parley/internal/name"
 )
 
@@ -27,11 +28,11 @@ func (f *FSM) listUsers(q parley.Users) parley.Result { return f.list(q, name.Us
 // list returns one page of the names of users or rooms, sorted by folded name. It merges the
 // checkpoint, which is already sorted, with the names created or deleted since.
 func (f *FSM) list(q parley.Users, parse func(string) (name.Name, error), rooms bool) parley.Result {
-	p, err := newPattern(q.Pattern)
+	p, err := match.Compile(q.Pattern)
 	if err != nil {
 		return parley.Result{Code: parley.CodeBadPattern, Detail: err.Error()}
 	}
-	l := listing{pattern: p, limit: q.Limit, rooms: rooms, after: afterDMNames}
+	l := listing{pattern: p, prefix: p.KeyPrefix(), limit: q.Limit, rooms: rooms, after: afterDMNames}
 	if rooms && l.prefix == "" {
 		l.prefix = "#"
 	}
@@ -59,10 +60,11 @@ func (f *FSM) list(q parley.Users, parse func(string) (name.Name, error), rooms 
 
 // listing builds one page of the names of users or rooms.
 type listing struct {
-	pattern
-	after string // the page begins after this folded name
-	limit int    // maximum number of names; 0 means no limit
-	rooms bool   // list rooms instead of users
+	pattern match.Pattern
+	prefix  string // only folded names with this prefix can match
+	after   string // the page begins after this folded name
+	limit   int    // maximum number of names; 0 means no limit
+	rooms   bool   // list rooms instead of users
 
 	changes []nameChange // names created or deleted since the checkpoint, sorted
 
@@ -147,7 +149,7 @@ func (l *listing) read(stored *bbolt.Cursor) (parley.Result, error) {
 // instead.
 func (l *listing) add(displayName []byte) {
 	switch {
-	case isRoom(string(displayName)) != l.rooms, !l.match(displayName):
+	case isRoom(string(displayName)) != l.rooms, !l.pattern.Match(displayName):
 	case (l.limit > 0 && len(l.names) == l.limit) || l.size+len(displayName) > pageBytes-4*len(l.names):
 		l.more = true
 	default:

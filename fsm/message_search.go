@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -11,6 +13,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/match"
 	"github.com/parley-chat/parley/internal/disk"
 	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/internal/fold"
@@ -30,7 +33,7 @@ const (
 // confirms each one. That query already handles access rights, edits and redactions. See ADR 96.
 type search struct {
 	parley.Search
-	matcher
+	words  match.Words
 	from   senderFilter
 	boxes  map[parley.Incarnation]searchedMailbox // the mailboxes to search, by incarnation
 	edited map[uint64]bool                        // IDs of messages with an edit that may match
@@ -124,13 +127,13 @@ func (f *FSM) newSearch(q parley.Search) (*search, parley.Result) {
 		q.Limit = pageMessages
 	}
 	s := &search{
-		Search:  q,
-		matcher: newMatcher(q.Words),
-		boxes:   make(map[parley.Incarnation]searchedMailbox),
-		edited:  make(map[uint64]bool),
-		floor:   math.MaxUint64,
-		since:   stampOf(q.Since),
-		until:   stampOf(q.Until),
+		Search: q,
+		words:  match.NewWords(q.Words),
+		boxes:  make(map[parley.Incarnation]searchedMailbox),
+		edited: make(map[uint64]bool),
+		floor:  math.MaxUint64,
+		since:  stampOf(q.Since),
+		until:  stampOf(q.Until),
 	}
 	user, _, _ := foldName(q.By, parley.CodeNoSuchUser) // an invalid name folds to "", which no user has
 	incarnation, conversations := f.conversationsOf(user)
@@ -309,11 +312,11 @@ func (s *search) examine(id uint64, h *messageHeader, text []byte) {
 	switch {
 	case !readable:
 	case h.editOf != 0:
-		if s.hasWords(body) {
+		if s.words.AllIn(body) {
 			s.edited[h.editOf] = true
 		}
 	case s.until != 0 && h.time >= s.until, !s.from.accepts(sender, attributes):
-	case id <= box.maybeEditedUpTo, s.edited[id], s.hasWords(body), s.hasAnyWord(attributeOf(attributes, parley.AttrFileName)):
+	case id <= box.maybeEditedUpTo, s.edited[id], s.words.AllIn(body), s.words.AnyIn(attributeOf(attributes, parley.AttrFileName)):
 		if isSearched(parley.Attributes(attributes)) {
 			s.candidates = append(s.candidates, candidate{parley.MessageID(id), box.conversation})
 		}
@@ -323,7 +326,7 @@ func (s *search) examine(id uint64, h *messageHeader, text []byte) {
 // matches reports whether a candidate really matches the search, with its latest edit applied.
 func (s *search) matches(m parley.Message) bool {
 	const apart = "\x00" // no phrase reaches from the body into the file name
-	return isSearched(m.Attributes) && s.hasWords([]byte(m.Body+apart+m.Attributes.Get(parley.AttrFileName)))
+	return isSearched(m.Attributes) && s.words.AllIn([]byte(m.Body+apart+m.Attributes.Get(parley.AttrFileName)))
 }
 
 // isSearched reports whether a message is of a kind that a search finds.
@@ -333,4 +336,54 @@ func isSearched(attributes parley.Attributes) bool {
 		return false
 	}
 	return true
+}
+
+// senderFilter selects messages by [parley.Search.From]. Its zero value accepts all.
+type senderFilter struct {
+	folded []byte // the name to search for
+	user   string // the display name of the user with exactly that name, if there is one
+	buf    []byte
+}
+
+// newSenderFilter returns the filter for the name from, in a search of the user with the key reader.
+// Accents count only if a user has exactly that name: "rene" finds René, unless there is also a Rene.
+func (f *FSM) newSenderFilter(from, reader string) (s senderFilter) {
+	if name.Same(from, "me") { // even if somebody has taken that name
+		from = reader
+	}
+	from = strings.TrimPrefix(from, "@")
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	if box := f.st.directory.get(name.Key(from)); box != nil {
+		_, s.user = f.st.directory.names(box)
+	}
+	s.folded = fold.Append(nil, []byte(cmp.Or(s.user, from)))
+	return s
+}
+
+// accepts reports whether a stored message is from the sender to search for.
+func (s *senderFilter) accepts(sender, attributes []byte) bool {
+	switch {
+	case len(s.folded) == 0:
+		return true
+	case s.isNamed(sender):
+		return s.user == "" || string(sender) == s.user || name.Same(string(sender), s.user)
+	}
+	// A webhook sends in the name of its room, and has its own name in an attribute.
+	return bytes.HasPrefix(sender, []byte("#")) && s.isNamed(attributeOf(attributes, parley.AttrName))
+}
+
+func (s *senderFilter) isNamed(text []byte) bool {
+	s.buf = fold.Append(s.buf[:0], text)
+	return bytes.Equal(s.buf, s.folded)
+}
+
+// attributeOf is like [parley.Attributes.Get] for the bytes of a stored message, which it does not copy.
+func attributeOf(attributes []byte, key string) []byte {
+	for line := range bytes.Lines(attributes) {
+		if k, value, _ := bytes.Cut(line, []byte("=")); string(k) == key {
+			return bytes.TrimSuffix(value, []byte("\n"))
+		}
+	}
+	return nil
 }

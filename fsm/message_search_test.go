@@ -1,16 +1,17 @@
 package fsm
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/match"
 )
 
 // TestSearchAgreesWithHistory compares search results with a brute-force filter over all history
@@ -92,8 +93,8 @@ func TestSearchMatchesNothingUnderTheLock(t *testing.T) {
 	search, _ := s.f.newSearch(parley.Search{By: "ann", Words: []string{"hello"}})
 	s.f.query(func(st *state) {
 		search.scanRecent(st)
-		if len(search.folded) > 0 {
-			t.Errorf("%q was matched under the lock", search.folded)
+		if !reflect.DeepEqual(search.words, match.NewWords([]string{"hello"})) { // matching fills its buffers
+			t.Error("a text was matched under the lock")
 		}
 	}, search.scanStored)
 	if len(search.candidates) == 0 {
@@ -122,25 +123,6 @@ func bodiesFound(t *testing.T, f *FSM, q parley.Search) string {
 		bodies = append(bodies, m.Body)
 	}
 	return strings.Join(bodies, ",")
-}
-
-func TestIsInAgreesWithContains(t *testing.T) {
-	rng := rand.New(rand.NewPCG(1, 0))
-	random := func(maxLen int) []byte {
-		b := make([]byte, rng.IntN(maxLen+1))
-		for i := range b {
-			b[i] = "abc"[rng.IntN(3)]
-		}
-		return b
-	}
-	for range 100 {
-		w := searchWord{folded: random(4)}
-		for range 100 {
-			if text := random(12); w.isIn(text) != bytes.Contains(text, w.folded) {
-				t.Fatalf("isIn is wrong for %q in %q", w.folded, text)
-			}
-		}
-	}
 }
 
 func TestSearchFindsPhrasesAcrossMarkup(t *testing.T) {

@@ -195,7 +195,7 @@ func foldsText() map[string]string {
 		"cmd/parley/cli/chat/chatline.go":       "commands",
 		"internal/fold/fold.go":                 "words to search for",
 		"internal/transcript/search.go":         "filters",
-		"fsm/account_list_pattern.go":           "patterns",
+		"fsm/internal/match/pattern.go":         "patterns",
 		"fsm/log_describe.go":                   "names of fields",
 		"transport/irc/files.go":                "domain names",
 		"transport/irc/history.go":              "commands",

@@ -1,4 +1,6 @@
-package fsm
+// Package match has the two text filters of the state machine's queries: a [Pattern] selects names in a
+// listing, and [Words] selects messages in a search.
+package match
 
 import (
 	"fmt"
@@ -16,13 +18,15 @@ const (
 	maxInstructions = 2000    // instructions of its compiled program
 )
 
-// pattern is a regular expression that filters a listing of users or rooms by display name.
-type pattern struct {
+// Pattern is a regular expression that filters a listing of users or rooms by display name.
+type Pattern struct {
 	re     *regexp.Regexp // nil matches all names
 	prefix string         // common prefix of the folded names that can match; may be ""
 }
 
-func newPattern(text string) (p pattern, err error) {
+// Compile parses a regular expression in the syntax of package regexp. The empty one matches all names. It
+// returns an error that names the limit if the text exceeds 1,024 bytes, or its program 2,000 instructions.
+func Compile(text string) (p Pattern, err error) {
 	if text == "" {
 		return p, nil
 	}
@@ -47,8 +51,11 @@ func newPattern(text string) (p pattern, err error) {
 	return p, nil
 }
 
-// match reports whether a display name matches the pattern.
-func (p *pattern) match(displayName []byte) bool { return p.re == nil || p.re.Match(displayName) }
+// KeyPrefix returns a prefix that the folded forms of all matching names share. It may be "".
+func (p *Pattern) KeyPrefix() string { return p.prefix }
+
+// Match reports whether a display name matches the pattern.
+func (p *Pattern) Match(displayName []byte) bool { return p.re == nil || p.re.Match(displayName) }
 
 // keyPrefix returns a prefix that all folded names matching re share, or "" if none is known. It
 // turns a listing for "^ann" into a range scan.
