@@ -80,36 +80,3 @@ func (g *Gateway) answerHello(ctx context.Context, nc net.Conn, in *wire.Input) 
 	nc.SetWriteDeadline(time.Time{})
 	return server, refusal
 }
-
-// accept decides on a hello. It returns the encoded answer, and either the server for the connection
-// or the reason why the client is refused or redirected.
-func (g *Gateway) accept(frame wire.Classic) (server *mux.Server, answer []byte, reason error) {
-	mode, refusal := wire.ParseHello(frame)
-	if refusal != nil {
-		return nil, wire.AppendHelloRefusal(nil, refusal), refusal
-	}
-	w := wire.Welcome{Node: g.nodeID, MaxFrame: g.cfg.MaxFrame, Idle: g.cfg.IdleTimeout}
-	if g.Generation != nil {
-		w.Generation = g.Generation()
-	}
-	welcome := wire.AppendWelcome(nil, w)
-	if mode == wire.ModeAny {
-		return g.stay, welcome, nil
-	}
-	leader := parley.Leader{Self: true}
-	if g.cfg.Leadership != nil {
-		leader = g.waitLeader()
-	}
-	switch {
-	case leader.Self:
-		return g.follow, welcome, nil
-	case leader.ID == "":
-		refusal = parley.Errorf(parley.CodeNoQuorum, "no leader is known at the moment")
-		return nil, wire.AppendHelloRefusal(nil, refusal), refusal
-	}
-	redirect := &wire.Redirect{Node: leader.ID, Addr: leader.Client}
-	if g.Distance != nil {
-		redirect.RoundTrip = g.Distance(leader.ID)
-	}
-	return nil, wire.AppendRedirect(nil, *redirect), redirect
-}
