@@ -9,6 +9,14 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 )
 
+// The cluster itself. This file has the table of nodes. The files cluster_*.go have join tokens, the
+// certificate for clients, and the version of the state. These invariants hold:
+//
+//   - Only the leader proposes these commands, through methods of [Batch]. No client can send one.
+//   - Raft's configuration decides who is a member. The table of nodes only adds addresses and versions.
+//   - A join token admits one key under one name, and a key that was removed is never admitted again.
+//   - The version of the state never decreases.
+
 // appendNode appends the encoding of a node, without the ID, which is the record's key.
 func appendNode(dst []byte, n parley.Node) []byte {
 	for _, text := range [...]string{n.Server, n.Client, n.Peer, n.BinaryVersion} {
@@ -36,8 +44,6 @@ func (st *state) mutableNodes() map[string]parley.Node {
 	}
 	return st.nodes
 }
-
-// The commands with which the leader administers the cluster itself.
 
 // maxNodeText is the maximum length in bytes of a node's name, of its addresses, and of the key
 // that signs login tickets.

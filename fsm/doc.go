@@ -27,16 +27,26 @@
 //
 // # Files
 //
-// fsm.go has the type [FSM], and apply.go authorizes and executes one command. The other files are
-// grouped by prefix:
+// The rules of the chat are grouped by subject. A subject's data, commands and queries stand together,
+// and its first file begins with its invariants:
 //
-//   - log_: the encoding of commands as log entries, and the interface through which Raft
-//     applies them.
-//   - cmd_: what each command does to the state, and who may run it. commands.go lists them all.
-//   - query_: read-only requests, such as history, search and lists of users.
-//   - state_: the data structures in memory, with their limits, quotas and retention.
-//   - store_: the checkpoint file: its records, how it is written, verified and compacted, and
-//     its use as Raft's snapshot.
-//   - backup_: full and incremental backups, restoring them, and the generations that tell a
-//     restored cluster from its predecessor.
+//   - account.go and account_*: users, logins, tokens, invitations, single sign-on and the policy.
+//   - room.go and room_*: settings, members, retention and floods.
+//   - message.go and message_*: sending, editing, reading and searching; files and webhooks.
+//   - paging.go and paging_*: urgent messages, alerts, recipients, devices and notifications.
+//   - cluster.go and cluster_*: nodes, joins, the certificate and the version of the state.
+//
+// The other files serve all subjects:
+//
+//   - fsm.go has the type [FSM], and state.go what it keeps in memory.
+//   - apply.go executes one command, exactly once (session.go) and only if it is allowed (authorize.go).
+//     query.go answers one query.
+//   - commands.go lists all commands, and records.go all types of stored records.
+//   - limits.go and quotas.go bound what clients can store.
+//   - log_*: the encoding of commands as log entries, and the interface through which Raft applies them.
+//   - store*: how the checkpoint is written, verified and compacted, and its use as Raft's snapshot.
+//   - backup*: writing and restoring backups, and the generations that tell a restored cluster from
+//     its predecessor.
+//
+// What knows no rule of the chat is in the packages below this one.
 package fsm

@@ -9,6 +9,16 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 )
 
+// Messages. This file has the stored form of a message. Among the files message_*.go, begin with
+// message_send.go, which stores one, and message_history.go, which reads them. These invariants hold:
+//
+//   - A message's ID is the position of its command in the log, so all readers see the same order.
+//   - A mailbox is a FIFO queue: it grows only at its end, and loses only its oldest messages.
+//   - A stored message changes only when it is redacted. An edit or a reaction is a message of its own.
+//   - A send is checked against all quotas before it is stored, so a refused message evicts no other.
+//   - The indexes of edits and unread messages are not stored. A node rebuilds them from the messages when
+//     it starts, so whatever they need must survive a redaction.
+
 // messageHeader is the metadata that is stored in front of a message's text.
 type messageHeader struct {
 	box       parley.Incarnation // identifies the mailbox that contains the message

@@ -12,10 +12,16 @@ import (
 	"github.com/parley-chat/parley/internal/codec"
 )
 
-// An urgent message is open from when it is stored until endUrgent. Whom it is meant for, and who can be
-// reached, is derived from the state whenever it is needed (paging_recipients.go). Only what the state
-// cannot know is stored, by commands of the leader: what push services have accepted, who was using a
-// client, and that the message has escalated. See ADR 108.
+// Paging. This file has the life cycle of an urgent message. The files paging_*.go have the alerts that
+// cause one, its recipients, their devices, and its confirmation. See ADR 108. These invariants hold:
+//
+//   - An urgent message is open from when it is stored until endUrgent, even if its room evicts the text.
+//   - Whom it is meant for, and who can be reached, is derived from the state whenever it is needed
+//     (paging_recipients.go). The notifications, the escalation and the report therefore agree.
+//   - Only what the state cannot know is stored, by commands of the leader: what push services have
+//     accepted, who was using a client, and that the message has escalated.
+//   - The state machine sends nothing. The leader does, in package push, and a new leader continues from
+//     what its predecessor has recorded. So a notification may be repeated after an election.
 
 // urgentMessage is what the state knows about an urgent message, apart from the message itself. So its
 // reminders continue even if the room evicts it. The exported fields are stored as CBOR.

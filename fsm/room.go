@@ -13,6 +13,16 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
+// Rooms. This file has their settings, commands and queries. The files room_*.go have members and roles,
+// retention, and the limits on floods. These invariants hold:
+//
+//   - A room is an entry in state.rooms together with the mailbox of the same name, which holds its history.
+//   - state.joined lists a room for a user exactly if the user is a member of it, or is invited. A ban
+//     applies to a name, and so outlives its user.
+//   - Nobody becomes a member except by creating or joining the room. Others can only invite.
+//   - Whoever is on call is a member.
+//   - A room makes space only by dropping its own oldest messages, never those of another room.
+
 // room holds a room's settings and members. Its messages are in the mailbox with the room's name.
 // bucketRecords has one record for each room, and one for each member.
 type room struct {
