@@ -47,7 +47,7 @@ func TestReadmeSession(t *testing.T) {
 					t.Fatal(err)
 				}
 				kills++
-				p.expect(transcriptPattern(line))
+				p.expect(transcriptPattern(line) + "|" + afterSlowElection)
 			default:
 				p.expect(transcriptPattern(line))
 			}

@@ -126,6 +126,10 @@ func (p *terminal) read(pattern string) {
 	}
 }
 
+// afterSlowElection matches what chat prints instead of the usual line if a failover takes several seconds.
+// With slowMachineFlags, one split vote is enough for that.
+const afterSlowElection = `the cluster answers again; now at n\d`
+
 // TestChatOnATerminal types, edits, sees a failover and leaves.
 func TestChatOnATerminal(t *testing.T) {
 	t.Parallel()
@@ -148,8 +152,12 @@ func TestChatOnATerminal(t *testing.T) {
 	if err := exec.Command("kill", "-9", d.pids[victim]).Run(); err != nil {
 		t.Fatal(err)
 	}
-	notice := p.expect(`-- (.*\bn[123]\b.*)\r\n`)
-	failover := regexp.MustCompile(`^` + node + ` is down; now at (n[123]) \(\d+ ms\)$`).FindStringSubmatch(notice)
+	notice := p.expect(`-- (.*\bn[123]\b.*|.*still trying)\r\n`)
+	want := `^` + node + ` is down; now at (n[123]) \(\d+ ms\)$`
+	if strings.HasSuffix(notice, "still trying") {
+		notice, want = p.expect(afterSlowElection), `(n[123])`
+	}
+	failover := regexp.MustCompile(want).FindStringSubmatch(notice)
 	if failover == nil {
 		t.Fatalf("the first notice after the death of %s is %q", node, notice)
 	}
