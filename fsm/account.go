@@ -27,7 +27,7 @@ type storeUserCmd struct {
 
 func (c *storeUserCmd) check(actor) (rep reply) {
 	if len(c.Verifier) > maxVerifier {
-		return reply{code: parley.CodeBadRequest, reason: reasonVerifier}
+		return refusedSecretNotHashed
 	}
 	c.Name, c.DisplayName, rep = foldWith(name.NewUser, c.Name, parley.CodeBadName)
 	return rep
@@ -78,15 +78,15 @@ func (st *state) admitUser(c *storeUserCmd, as actor) reply {
 	invitation, invited := st.findInvite(c.Invite)
 	switch {
 	case c.Verifier == "" && st.policy.Auth == parley.AuthRequired:
-		return reply{code: parley.CodePasswordNeeded, reason: reasonPassword}
+		return refusedPasswordNeeded
 	case c.Verifier == "" && invitation.administrator:
-		return reply{code: parley.CodePasswordNeeded, reason: reasonAdministratorPassword}
+		return refusedPasswordNeededForAdministrator
 	}
 	if st.needsInvite(as) && !invited {
 		if st.policy.Registration != parley.RegistrationInvite {
-			return reply{code: parley.CodeTooManyUsers, reason: reasonUninvited, value: st.limits.uninvitedQuota()}
+			return refusedTooManyUninvitedUsers.withValue(st.limits.uninvitedQuota())
 		}
-		return reply{code: parley.CodeInviteNeeded, reason: reasonInvite}
+		return refusedInviteNeeded
 	}
 	return reply{}
 }
@@ -97,9 +97,9 @@ func (st *state) admitName(user string, as actor) reply {
 	case st.directory.get(user) != nil:
 		return reply{code: parley.CodeNameTaken}
 	case st.limits.DiskFull:
-		return reply{code: parley.CodeTooManyUsers, reason: reasonDiskFull}
+		return refusedDiskFull.withCode(parley.CodeTooManyUsers)
 	case st.users() >= st.limits.Users && as.kind != asRoot:
-		return reply{code: parley.CodeTooManyUsers, reason: reasonUsers, value: st.limits.Users}
+		return refusedTooManyUsers.withValue(st.limits.Users)
 	}
 	return reply{}
 }
@@ -177,7 +177,7 @@ func (c *setDisabledCmd) apply(st *state, from origin) reply {
 		return reply{code: parley.CodeNoSuchUser}
 	}
 	if l.administrator && from.as.kind != asRoot {
-		return refusedTargetAdministrator
+		return refusedTargetIsAdministrator
 	}
 	if c.Disabled {
 		st.dropReset(c.User)

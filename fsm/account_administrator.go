@@ -7,8 +7,6 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 )
 
-var refusedTargetAdministrator = reply{code: parley.CodePermissionDenied, reason: reasonTargetAdministrator}
-
 // setAdministratorCmd gives or takes the role of an administrator. The role is part of the login, so
 // it ends with the user.
 type setAdministratorCmd struct{ parley.SetAdministrator }
@@ -23,7 +21,7 @@ func (c *setAdministratorCmd) apply(st *state, _ origin) reply {
 	case l.administrator == c.Administrator:
 		return reply{}
 	case c.Administrator && !l.hasPassword():
-		return reply{code: parley.CodePasswordNeeded, reason: reasonAdministratorPassword}
+		return refusedPasswordNeededForAdministrator
 	}
 	st.dropReset(c.User)
 	st.dropLinksOf(c.User)
@@ -51,7 +49,7 @@ func (c *enableBrowserPushCmd) apply(st *state, _ origin) reply {
 	policy := st.policy
 	policy.PushHosts = policy.PushHosts.WithBrowsers()
 	if len(policy.PushHosts) > parley.MaxPushHosts {
-		return reply{code: parley.CodeBadRequest, reason: reasonPushHosts}
+		return refusedBadPolicyPushHosts
 	}
 	st.putPolicy(policy)
 	return reply{}

@@ -128,7 +128,7 @@ type addInviteCmd struct{ parley.AddInvite }
 func (c *addInviteCmd) check(actor) reply {
 	c.Uses = max(c.Uses, 1)
 	if c.Lifetime < 0 || c.Administrator && c.Uses > 1 {
-		return reply{code: parley.CodeBadRequest, reason: reasonInviteLimits}
+		return refusedBadInviteLimits
 	}
 	return reply{}
 }
@@ -143,7 +143,7 @@ func (c *addInviteCmd) apply(st *state, from origin) reply {
 	if c.Administrator { // there is only one, so it needs no quota
 		st.dropInvites(func(v invite) bool { return v.administrator })
 	} else if limit := uint64(st.policy.WithDefaults().Invites); st.invites >= limit {
-		return reply{code: parley.CodeTooManyInvites, reason: reasonInvites, value: limit}
+		return refusedTooManyInvites.withValue(limit)
 	}
 	v := invite{link: st.newLink(c.Hash, int64(c.Lifetime), from.as), uses: c.Uses, administrator: c.Administrator}
 	st.putInvite(v)
@@ -161,13 +161,13 @@ func (c *addInviteCmd) admitFromAdministrator(st *state, creator string) reply {
 	_, taken := st.invitations[c.Hash.ID()]
 	switch {
 	case c.Administrator:
-		return refusedNotRoot
+		return refusedRootRequired
 	case c.Lifetime == 0 || c.Lifetime > parley.MaxInviteLifetime || c.Uses > maxInviteUses:
-		return reply{code: parley.CodeBadRequest, reason: reasonInviteLimits}
+		return refusedBadInviteLimits
 	case taken: // clients choose the hash, and must not replace the invitations of others
-		return reply{code: parley.CodeBadRequest, reason: reasonTokenTaken}
+		return refusedTokenIDTaken
 	case made >= maxLinksOfAdministrator:
-		return reply{code: parley.CodeTooManyInvites, reason: reasonOwnInvites, value: maxLinksOfAdministrator}
+		return refusedTooManyInviteLinks.withValue(maxLinksOfAdministrator)
 	}
 	return reply{}
 }
@@ -186,7 +186,7 @@ func (c *revokeInviteCmd) apply(st *state, from origin) reply {
 	case !ok:
 		return reply{code: parley.CodeNoSuchToken}
 	case v.administrator && from.as.kind != asRoot:
-		return refusedNotRoot
+		return refusedRootRequired
 	}
 	v.uses = 0
 	st.putInvite(v)

@@ -197,7 +197,7 @@ func (c *storePasswordCmd) check(actor) reply {
 
 func checkVerifier(verifier string) reply {
 	if verifier == "" || len(verifier) > maxVerifier {
-		return reply{code: parley.CodeBadRequest, reason: reasonVerifier}
+		return refusedSecretNotHashed
 	}
 	return reply{}
 }
@@ -208,7 +208,7 @@ func (c *storePasswordCmd) apply(st *state, from origin) reply {
 	case !ok:
 		return reply{code: parley.CodeNoSuchUser}
 	case l.passwordChanged != c.Was: // another change of the password has won the race
-		return reply{code: parley.CodeUnauthenticated, reason: reasonStale}
+		return refusedLoginExpired
 	case c.Rehash && l.hasPassword():
 		l.verifier = c.Verifier
 		st.putLogin(c.User, &l)

@@ -66,11 +66,11 @@ type setPolicyCmd struct{ parley.SetPolicy }
 func (c *setPolicyCmd) check(actor) reply {
 	switch p := c.Change.Apply(parley.Policy{}); {
 	case p.Auth > parley.AuthRequired || p.Registration > parley.RegistrationInvite || p.Tokens > maxTokens:
-		return reply{code: parley.CodeBadRequest, reason: reasonPolicy}
+		return refusedBadPolicy
 	case !p.PushHosts.Valid():
-		return reply{code: parley.CodeBadRequest, reason: reasonPushHosts}
+		return refusedBadPolicyPushHosts
 	case p.FileSize > parley.MaxFileSize:
-		return reply{code: parley.CodeBadRequest, reason: reasonFilePolicy}
+		return refusedBadPolicyFileSize
 	}
 	return reply{}
 }
@@ -78,7 +78,7 @@ func (c *setPolicyCmd) check(actor) reply {
 func (c *setPolicyCmd) apply(st *state, _ origin) reply {
 	policy := c.Change.Apply(st.policy)
 	if st.sso.settings.On() && !isClosed(policy) {
-		return refusedSSOPolicy
+		return refusedBadPolicyForSSO
 	}
 	st.putPolicy(policy)
 	return reply{}

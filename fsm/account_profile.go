@@ -193,21 +193,21 @@ func (c *setProfileCmd) item() profileItem { return profileItem{key: c.Item, val
 func (c *setProfileCmd) check(actor) reply {
 	switch {
 	case c.Item == "" || len(c.Item) > maxItemKey || !utf8.ValidString(c.Item):
-		return reply{code: parley.CodeBadText, reason: reasonItemKey}
+		return refusedBadProfileKey
 	case len(c.Value) > maxProfile:
-		return reply{code: parley.CodeMailboxFull, reason: reasonProfile}
+		return refusedProfileFull
 	case !utf8.ValidString(c.Value):
-		return reply{code: parley.CodeBadText, reason: reasonNotUTF8}
+		return refusedInvalidUTF8
 	case c.Value == "": // an empty value deletes the item, and needs no validation
 	case c.item().isDevice():
 		device, ok := parley.ParseDevice(c.Value)
 		if !ok {
-			return reply{code: parley.CodeBadText, reason: reasonDevice}
+			return refusedBadDevice
 		}
 		c.DeviceHost = device.Host()
 	case c.Item == parley.ItemQuiet:
 		if _, ok := parley.ParseQuietHours(c.Value); !ok {
-			return reply{code: parley.CodeBadText, reason: reasonQuiet}
+			return refusedBadQuietHours
 		}
 	}
 	return foldUserName(&c.User)
@@ -225,11 +225,11 @@ func (c *setProfileCmd) apply(st *state, from origin) reply {
 		return reply{code: parley.CodeNoSuchUser}
 	case growth == 0: // a profile may shrink even while a quota is exceeded
 	case st.limits.DiskFull:
-		return reply{code: parley.CodeMailboxFull, reason: reasonDiskFull}
+		return refusedDiskFull
 	case p.space+growth > maxProfile:
-		return reply{code: parley.CodeMailboxFull, reason: reasonProfile}
+		return refusedProfileFull
 	case st.profiles.space+growth > quota:
-		return reply{code: parley.CodeMailboxFull, reason: reasonProfiles, value: quota}
+		return refusedAllProfilesFull.withValue(quota)
 	}
 	if c.item().isDevice() && c.Value != "" {
 		st.putDevice(c.User, c.item(), c.deviceState(st, from))
@@ -260,9 +260,9 @@ func (c *setProfileCmd) admitDevice(st *state) reply {
 	switch {
 	case !c.item().isDevice() || c.Value == "":
 	case st.policy.PushHosts.Service(c.DeviceHost) == "":
-		return reply{code: parley.CodePermissionDenied, reason: reasonDeviceHost}
+		return refusedPushHostNotAllowed
 	case st.profiles.devices[c.User] >= maxDevices && st.profiles.of[c.User].get(c.Item) == "":
-		return reply{code: parley.CodeMailboxFull, reason: reasonDevices, value: maxDevices}
+		return refusedTooManyDevices.withValue(maxDevices)
 	}
 	return reply{}
 }

@@ -52,14 +52,12 @@ func (st *state) dropResets(match func(reset) bool) {
 // so its holder must not be able to finish days later, when the user has other devices or has forgotten it.
 const begunResetLifetime = 15 * time.Minute
 
-var refusedResetLink = reply{code: parley.CodePermissionDenied, reason: reasonResetLink}
-
 // addResetCmd stores the hash of a reset link, in place of the user's previous one.
 type addResetCmd struct{ parley.AddReset }
 
 func (c *addResetCmd) check(actor) reply {
 	if c.Lifetime <= 0 || c.Lifetime > parley.MaxResetLifetime {
-		return reply{code: parley.CodeBadRequest, reason: reasonResetLifetime}
+		return refusedBadResetLifetime
 	}
 	return foldUserName(&c.User)
 }
@@ -76,9 +74,9 @@ func (c *addResetCmd) apply(st *state, from origin) reply {
 	case st.directory.get(c.User) == nil:
 		return reply{code: parley.CodeNoSuchUser}
 	case st.administrators[c.User]:
-		return refusedTargetAdministrator
+		return refusedTargetIsAdministrator
 	case made >= maxLinksOfAdministrator && from.as.kind != asRoot:
-		return reply{code: parley.CodeTooManyInvites, reason: reasonOwnResets, value: maxLinksOfAdministrator}
+		return refusedTooManyResetLinks.withValue(maxLinksOfAdministrator)
 	}
 	r := reset{link: st.newLink(c.Hash, int64(c.Lifetime), from.as)}
 	st.putReset(c.User, r)
@@ -100,7 +98,7 @@ func (c *beginResetCmd) check(actor) reply { return foldUserName(&c.User) }
 func (c *beginResetCmd) apply(st *state, _ origin) reply {
 	r := st.resets[c.User]
 	if !r.opensWith(c.Hash, st.now) {
-		return refusedResetLink
+		return refusedBadResetLink
 	}
 	if !r.begun {
 		r.begun, r.expires = true, min(r.expires, st.now+int64(begunResetLifetime))
@@ -133,7 +131,7 @@ func (c *finishResetCmd) check(actor) reply {
 func (c *finishResetCmd) apply(st *state, from origin) reply {
 	r := st.resets[c.User]
 	if !r.opensWith(c.Hash, st.now) || !r.announced {
-		return refusedResetLink
+		return refusedBadResetLink
 	}
 	// The account may have been stolen, so no token and no device is trusted. Webhooks stay, as for a
 	// disabled user, so that no alert is lost.

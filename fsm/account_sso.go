@@ -176,11 +176,6 @@ func (c *sso) credential(user string) uint64 {
 	return max(c.settings.Setup, c.identities[user].pos)
 }
 
-var (
-	refusedSSOPolicy = reply{code: parley.CodeBadRequest, reason: reasonSSOPolicy}
-	refusedSSOProof  = reply{code: parley.CodePermissionDenied, reason: reasonSSOProof}
-)
-
 // isClosed reports whether a policy lets in only those who were asked to come.
 func isClosed(p parley.Policy) bool {
 	return p.Auth == parley.AuthRequired && p.Registration == parley.RegistrationInvite
@@ -198,7 +193,7 @@ func (c *setSSOCmd) check(actor) reply {
 	}
 	isComplete := p.Name != "" && p.Issuer != "" && p.ClientID != ""
 	if !c.turnsOff() && (!isComplete || slices.ContainsFunc(providerTexts(p), isMalformed)) {
-		return reply{code: parley.CodeBadRequest, reason: reasonProvider}
+		return refusedBadSSOProvider
 	}
 	return reply{}
 }
@@ -209,7 +204,7 @@ func (c *setSSOCmd) apply(st *state, from origin) reply {
 	case c.turnsOff():
 		s = turnedOff(s)
 	case !isClosed(st.policy):
-		return refusedSSOPolicy
+		return refusedBadPolicyForSSO
 	default:
 		s.Provider, s.Setup = c.Provider, from.pos
 	}
@@ -219,7 +214,7 @@ func (c *setSSOCmd) apply(st *state, from origin) reply {
 
 func checkPerson(p parley.SSOPerson) reply {
 	if p.Subject == "" || len(p.Subject) > parley.MaxSubject || len(p.Address) > parley.MaxAddress {
-		return refusedSSOProof
+		return refusedBadSSOProof
 	}
 	return reply{}
 }
@@ -228,9 +223,9 @@ func checkPerson(p parley.SSOPerson) reply {
 func (st *state) admitPerson(p parley.SSOPerson) reply {
 	switch s := st.sso.settings; {
 	case !s.On():
-		return reply{code: parley.CodePermissionDenied, reason: reasonSSOOff}
+		return refusedSSOOff
 	case s.Setup != p.Setup:
-		return refusedSSOProof
+		return refusedBadSSOProof
 	}
 	return reply{}
 }
@@ -279,7 +274,7 @@ func (c *vouchCmd) apply(st *state, from origin) reply {
 	case user == "":
 		return c.createUser(st, from.pos)
 	case st.disabled[user]:
-		return reply{code: parley.CodeUnauthenticated, reason: reasonUserDisabled}
+		return refusedUserDisabled
 	case !st.sso.isLinked(user):
 		st.announceLink(user, "is now", c.Person.Address)
 	}
@@ -290,7 +285,7 @@ func (c *vouchCmd) apply(st *state, from origin) reply {
 // createUser creates the user of a person. The provider's word replaces an invitation.
 func (c *vouchCmd) createUser(st *state, pos uint64) reply {
 	if c.NewUser == "" {
-		return reply{code: parley.CodePermissionDenied, reason: reasonSSOName}
+		return refusedSSONameNeeded
 	}
 	if rep := st.admitName(c.NewUser, actor{}); rep.refused() {
 		return rep
@@ -314,9 +309,9 @@ func (c *storeSSOIdentityCmd) apply(st *state, from origin) reply {
 	switch owner := st.sso.byPerson[st.sso.identify(c.Person)]; {
 	case owner == c.User:
 	case owner != "":
-		return reply{code: parley.CodePermissionDenied, reason: reasonPersonLinked}
+		return refusedPersonAlreadyLinked
 	case st.sso.isLinked(c.User): // or who is about to leave could switch to the login of a colleague
-		return reply{code: parley.CodePermissionDenied, reason: reasonUserLinked}
+		return refusedUserAlreadyLinked
 	default:
 		st.announceLink(c.User, "is now", c.Person.Address)
 	}
@@ -330,7 +325,7 @@ type setSSOAddressCmd struct{ parley.SetSSOAddress }
 func (c *setSSOAddressCmd) check(actor) reply {
 	address, ok := parley.FoldAddress(c.Address)
 	if !ok {
-		return reply{code: parley.CodeBadRequest, reason: reasonSSOAddress}
+		return refusedBadAddress
 	}
 	c.Address = address
 	return foldUserName(&c.User)
@@ -342,7 +337,7 @@ func (c *setSSOAddressCmd) apply(st *state, _ origin) reply {
 	}
 	for user, l := range st.sso.identities { // map order is safe here: any match has the same outcome
 		if l.address == c.Address && user != c.User {
-			return reply{code: parley.CodePermissionDenied, reason: reasonAddressLinked}
+			return refusedAddressAlreadyLinked
 		}
 	}
 	var l ssoIdentity
@@ -364,7 +359,7 @@ func (c *unlinkSSOIdentityCmd) apply(st *state, _ origin) reply {
 		return reply{code: parley.CodeNoSuchUser}
 	}
 	if !st.dropSSOIdentity(c.User) {
-		return reply{code: parley.CodeBadRequest, reason: reasonNotLinked}
+		return refusedNotLinked
 	}
 	st.tellProfileChanged(c.User)
 	return reply{}

@@ -117,14 +117,14 @@ func (c *addTokenCmd) check(actor) reply {
 	t := &c.Token
 	switch {
 	case len(t.Label) > maxLabel || !utf8.ValidString(t.Label) || strings.ContainsFunc(t.Label, unicode.IsControl):
-		return reply{code: parley.CodeBadRequest, reason: reasonTokenLabel}
+		return refusedBadTokenLabel
 	case t.Scope > parley.ScopeRead:
-		return reply{code: parley.CodeBadRequest, reason: reasonScope}
+		return refusedBadTokenScope
 	case t.Urgent && !t.IsWebhook():
-		return reply{code: parley.CodeBadRequest, reason: reasonTokenUrgent}
+		return refusedUrgentNeedsWebhook
 	case t.Room != "":
 		if foldRoomName(&t.Room).refused() || t.Scope == parley.ScopeFull {
-			return reply{code: parley.CodeBadRequest, reason: reasonTokenRoom}
+			return refusedBadTokenRoom
 		}
 	}
 	t.Expires = codec.ClampTime(t.Expires)
@@ -138,7 +138,7 @@ func (c *addTokenCmd) apply(st *state, _ origin) reply {
 	case !ok:
 		return reply{code: parley.CodeNoSuchUser}
 	case l.verifier == "":
-		return refusedNoPassword
+		return refusedPasswordNeededForToken
 	}
 	t := token{
 		hash:    c.Token.Hash,
@@ -151,14 +151,14 @@ func (c *addTokenCmd) apply(st *state, _ origin) reply {
 	}
 	// Replacing a webhook's token would hide the webhook from its creator.
 	if old := l.token(t.hash.ID()); old != nil && old.isWebhook() {
-		return reply{code: parley.CodeBadRequest, reason: reasonTokenTaken}
+		return refusedTokenIDTaken
 	}
 	// Expired tokens are deleted now, so that they do not count against the quota.
 	l.tokens = slices.DeleteFunc(slices.Clone(l.tokens), func(old token) bool {
 		return old.hash.ID() == t.hash.ID() || expired(old.expires, st.now)
 	})
 	if limit := uint64(st.policy.WithDefaults().Tokens); uint64(len(l.tokens)) >= limit {
-		return reply{code: parley.CodeTooManyTokens, reason: reasonTokens, value: limit}
+		return refusedTooManyTokens.withValue(limit)
 	}
 	if t.isWebhook() {
 		if rep := st.addWebhook(c.User, t); rep.refused() {
@@ -228,7 +228,7 @@ func (c *revokeTokenCmd) revokeInRoom(st *state) reply {
 		return c.selects(t) && (moderates || st.isCreatedBy(&t, c.User))
 	})
 	if c.ID != 0 && !found {
-		return reply{code: parley.CodeNoSuchToken, reason: reasonNoHook}
+		return refusedNoSuchWebhook
 	}
 	return reply{}
 }

@@ -2,20 +2,12 @@ package fsm
 
 import "github.com/parley-chat/parley/api/parley"
 
-var (
-	refusedLogin      = reply{code: parley.CodeUnauthenticated, reason: reasonLogin}
-	refusedNotOwner   = reply{code: parley.CodePermissionDenied, reason: reasonNotOwner}
-	refusedNotRoot    = reply{code: parley.CodePermissionDenied, reason: reasonRoot}
-	refusedRoomRole   = reply{code: parley.CodePermissionDenied, reason: reasonRoom}
-	refusedNoPassword = reply{code: parley.CodePasswordNeeded, reason: reasonTokenPassword}
-)
-
 // authorize enforces the rights from the table of commands; see [parley.Access]. It runs at the
 // command's position in the log, so it cannot race with a change of the policy, a password or a
 // token. Package auth has already checked the scope of the token.
 func authorize(st *state, o *op) reply {
 	if o.as.kind == asUser && !st.loginIsValid(&o.as) {
-		return reply{code: parley.CodeUnauthenticated, reason: reasonStale}
+		return refusedLoginExpired
 	}
 	if o.command == nil {
 		return authorizeSend(st, &o.send, &o.as)
@@ -25,7 +17,7 @@ func authorize(st *state, o *op) reply {
 	case !fromClient:
 		return reply{}
 	case o.as.isWebhook(): // webhooks can only send messages
-		return refusedRoomRole
+		return refusedRoleTooLow
 	}
 	switch rights := rowOf(c).rights; rights.Access {
 	case parley.AccessPublic:
@@ -40,12 +32,12 @@ func authorize(st *state, o *op) reply {
 		if o.as.kind == asRoot || st.actsAsAdministrator(&o.as) {
 			return reply{}
 		}
-		return reply{code: parley.CodePermissionDenied, reason: reasonAdmin}
+		return refusedAdminRequired
 	case parley.AccessRoot:
 		if o.as.kind == asRoot {
 			return reply{}
 		}
-		return refusedNotRoot
+		return refusedRootRequired
 	}
 	return reply{code: parley.CodePermissionDenied} // deny by default: no rule grants this command to anybody
 }
@@ -72,15 +64,15 @@ func authorizeAsUser(st *state, as *actor, user string, rights parley.CommandSpe
 	case as.kind == asRoot && rights.Access == parley.AccessUserOrRoot:
 		return reply{}
 	case as.kind == asRoot:
-		return refusedNotOwner
+		return refusedOtherUser
 	case as.kind == asUser && as.name == user, !rights.NeedsPassword && st.isUnprotected(user):
 		return reply{}
 	case as.kind == asUser:
-		return refusedNotOwner
+		return refusedOtherUser
 	case st.isUnprotected(user): // asking for a login would mislead, because this user has none
-		return refusedNoPassword
+		return refusedPasswordNeededForToken
 	}
-	return refusedLogin
+	return refusedLoginRequired
 }
 
 // authorizeInRoom checks that the actor is the user who claims to issue a command about a room.
@@ -90,11 +82,11 @@ func authorizeInRoom(st *state, as *actor, issuer string) reply {
 	case as.kind == asRoot:
 		return reply{}
 	case as.kind == asUser && as.name != issuer:
-		return refusedNotOwner
+		return refusedOtherUser
 	case as.kind == anonymous && !st.isUnprotected(issuer):
-		return refusedLogin
+		return refusedLoginRequired
 	case st.directory.get(issuer) == nil:
-		return reply{code: parley.CodeNoSuchUser, reason: reasonNoIssuer}
+		return refusedNoSuchIssuer
 	}
 	return reply{}
 }
@@ -104,15 +96,15 @@ func authorizeInRoom(st *state, as *actor, issuer string) reply {
 func authorizeSend(st *state, send *sendCmd, as *actor) reply {
 	switch {
 	case as.isWebhook() && (send.to != as.name || send.isRedaction()):
-		return refusedRoomRole
+		return refusedRoleTooLow
 	case as.kind == asUser:
 		return reply{}
 	case as.kind == asRoot:
-		return refusedNotOwner
+		return refusedOtherUser
 	case st.policy.Auth == parley.AuthRequired:
-		return refusedLogin
+		return refusedLoginRequired
 	case st.accounts > 0 && send.senderLen > 0 && st.login(send.claimedSender()) != nil:
-		return reply{code: parley.CodeUnauthenticated, reason: reasonSender}
+		return refusedSenderNeedsLogin
 	}
 	return reply{}
 }

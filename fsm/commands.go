@@ -142,7 +142,7 @@ func checkRequest(request parley.Command, as actor) (command, reply) {
 		return nil, reply{code: cmp.Or(c.Code, parley.CodeBadRequest), reason: reasonNamed(c.Reason)}
 	case parley.CreateUser:
 		if c.Password != "" || c.Invite != "" { // secrets must never be in the log
-			return nil, reply{code: parley.CodeBadRequest, reason: reasonVerifier}
+			return nil, refusedSecretNotHashed
 		}
 		request = parley.StoreUser{Name: c.Name}
 	}

@@ -96,7 +96,7 @@ func TestCommandThatWouldChangeIsNotProposed(t *testing.T) {
 	b := new(Batch)
 	b.addLeaderCommand(c)
 	_, ops, err := decodeEntry(b.Encode(epoch), 1, nil)
-	want := &refusalCmd{parley.CodeBadRequest, reasonNotEncodable}
+	want := &refusalCmd{parley.CodeBadRequest, refusedNotEncodable.reason}
 	if err != nil || len(ops) != 1 || !reflect.DeepEqual(ops[0].command, want) {
 		t.Errorf("%+v, %v", ops, err)
 	}

@@ -212,7 +212,7 @@ func TestWhyNotInRoom(t *testing.T) {
 	} {
 		s.line(line)
 	}
-	for line, want := range map[string]reason{"role eve #ops _ member": reasonBanned, "role bob #ops bob member": reasonRoom} {
+	for line, want := range map[string]reason{"role eve #ops _ member": refusedBanned.reason, "role bob #ops bob member": refusedRoleTooLow.reason} {
 		if got := s.line(line); !strings.Contains(got, reasons[want].text) {
 			t.Errorf("%s: %s", line, got)
 		}

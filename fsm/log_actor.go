@@ -83,7 +83,7 @@ func checkActor(as *parley.Actor) (actor, reply) {
 	case rep.refused():
 		return actor{}, rep
 	case as.Incarnation == 0:
-		return actor{}, refusedLogin
+		return actor{}, refusedLoginRequired
 	}
 	return actor{kind: asUser, name: key, incarnation: as.Incarnation, credential: as.Credential, byToken: as.ByToken}, reply{}
 }

@@ -68,7 +68,7 @@ func (b *Batch) AddWithFile(r parley.Request, file *ReplicatedFile) (answer parl
 	}
 	inSession := r.Session != parley.SessionID{}
 	if inSession != (r.Seq > 0) || inSession && r.Answered >= r.Seq {
-		return reply{code: parley.CodeBadRequest, reason: reasonNumbers}.result(), true
+		return refusedBadSessionNumbers.result(), true
 	}
 	o := op{sessionNumbers: sessionNumbers{r.Session, r.Seq, r.Answered}}
 	rep := b.addRequest(&o, r, file)
@@ -106,7 +106,7 @@ func (b *Batch) addRequest(o *op, r parley.Request, file *ReplicatedFile) (rep r
 func (b *Batch) add(o *op) reply {
 	buf, err := o.appendCommand(b.entry())
 	if err != nil {
-		return reply{code: parley.CodeBadRequest, reason: reasonNotEncodable}
+		return refusedNotEncodable
 	}
 	b.buf = buf
 	b.n++

@@ -221,7 +221,7 @@ func (f *FSM) Audience(conversation, by string) (key, user string, refusal parle
 	case !isRoom(name):
 		return dmName(min(name, user), max(name, user)), user, parley.Result{}
 	case st.rooms[name].members[user].role < parley.RoomMember:
-		return "", "", reply{code: parley.CodePermissionDenied, reason: reasonNoMember}.result()
+		return "", "", refusedNotAMember.result()
 	}
 	return name, user, parley.Result{}
 }

@@ -166,11 +166,11 @@ func (st *state) prepareEdit(send *sendCmd) (rep reply, done bool) {
 	box, pos, original := st.findTarget(send)
 	switch {
 	case pos == 0:
-		return reply{code: parley.CodeBadRequest, reason: reasonNoMessage}, true
+		return refusedNoSuchMessage, true
 	case original.Attributes.Kind() == parley.KindReaction || send.body() == "":
-		return reply{code: parley.CodeBadRequest, reason: reasonNoEdit}, true
+		return refusedBadEdit, true
 	case !st.mayEdit(send, original):
-		return reply{code: parley.CodePermissionDenied, reason: reasonNotAuthor}, true
+		return refusedNotAuthorToEdit, true
 	}
 	newest := st.publicMessage(st.editIndexes[box.incarnation].newest(pos))
 	if newest.Body == send.body() && newest.Attributes.Get(parley.AttrAlert) == send.attributes().Get(parley.AttrAlert) {
@@ -210,11 +210,11 @@ func (st *state) hasSendOnlyToken(send *sendCmd) bool {
 func (st *state) checkEditQuotas(send *sendCmd, box *mailbox) reply {
 	index := st.editIndexes[box.incarnation]
 	if len(index.editsOf(send.editOf)) >= maxEdits {
-		return reply{code: parley.CodeMailboxFull, reason: reasonEdits, value: maxEdits}
+		return refusedTooManyEdits.withValue(maxEdits)
 	}
 	// Inserting into the sorted index shifts the edits of all later messages, so bound that work.
 	if len(index.byOriginal)-index.countEditsUpTo(send.editOf) >= maxLaterEdits {
-		return reply{code: parley.CodeMailboxFull, reason: reasonLaterEdits, value: maxLaterEdits}
+		return refusedTooOldToEdit.withValue(maxLaterEdits)
 	}
 	return st.checkEditSpace(send, box)
 }
@@ -224,10 +224,10 @@ func (st *state) checkEditSpace(send *sendCmd, box *mailbox) reply {
 	index := st.editIndexes[box.incarnation]
 	size := send.size()
 	if quota := st.editQuota(send, box); index.editBytes(len(index.edits))+size > quota {
-		return reply{code: parley.CodeMailboxFull, reason: reasonEditBytes, value: quota}
+		return refusedNoSpaceForEdits.withValue(quota)
 	}
 	if excess, limit := st.spaceToFree(send, true, box.mailboxMeta, size+costEdit); excess > 0 {
-		return reply{code: parley.CodeMailboxFull, reason: reasonEditBytes, value: limit}
+		return refusedNoSpaceForEdits.withValue(limit)
 	}
 	return reply{}
 }

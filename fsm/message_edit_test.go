@@ -14,7 +14,7 @@ func TestEditsMoveLittleOfTheIndex(t *testing.T) {
 	for i := range uint64(maxLaterEdits) {
 		st.editIndexes.add(position(maxLaterEdits+2+i, 0), &messageHeader{box: box.incarnation, editOf: position(2+i, 0)}, 1)
 	}
-	for index, want := range map[uint64]reason{1: reasonLaterEdits, 2: 0} {
+	for index, want := range map[uint64]reason{1: refusedTooOldToEdit.reason, 2: 0} {
 		if rep := st.checkEditQuotas(&sendCmd{to: "#ops", editOf: position(index, 0)}, box); rep.reason != want {
 			t.Errorf("edit of message %d: %+v", index, rep)
 		}

@@ -104,21 +104,21 @@ func (st *state) checkFileQuotas(as *actor, f parley.File) reply {
 	p := st.policy.WithDefaults()
 	switch {
 	case min(p.FileSize, p.FilesPerUser, p.Files) < 0:
-		return reply{code: parley.CodePermissionDenied, reason: reasonNoFiles}
+		return refusedFilesDisabled
 	case f.Size > p.FileSize:
-		return reply{code: parley.CodeBodyTooLarge, reason: reasonFileSize, value: uint64(p.FileSize)}
+		return refusedFileTooLarge.withValue(uint64(p.FileSize))
 	}
 	own := st.files.usedBy[f.Owner]
-	if rep := own.checkQuota(f, p.FilesPerUser, reasonFilesOfUser); rep.code != parley.CodeOK {
+	if rep := own.checkQuota(f, p.FilesPerUser, refusedUserFileQuota); rep.code != parley.CodeOK {
 		return rep
 	}
-	return st.files.used.checkQuota(f, as.fileQuota(p, own), reasonFiles)
+	return st.files.used.checkQuota(f, as.fileQuota(p, own), refusedClusterFileQuota)
 }
 
-func (u fileUse) checkQuota(f parley.File, limit int64, why reason) reply {
+func (u fileUse) checkQuota(f parley.File, limit int64, refusal reply) reply {
 	maxMessages := fileMessageQuota(limit)
 	if u.bytes+f.Bytes() > limit || u.messages >= maxMessages {
-		return reply{code: parley.CodeMailboxFull, reason: why, value: uint64(limit), size: clampUint32(int(maxMessages))}
+		return refusal.withValue(uint64(limit)).withSize(int(maxMessages))
 	}
 	return reply{}
 }
@@ -273,15 +273,13 @@ func (st *state) admitFile(send *sendCmd) reply {
 	return st.checkFileQuotas(&send.as, f.File)
 }
 
-var refusedUploadAgain = reply{code: parley.CodeUploadAgain, reason: reasonUploadAgain}
-
 // checkFile refuses a message that refers to a file if its kind cannot have one, or if the leader
 // has not found the upload on a majority of the voters. In that case, f is nil.
 func checkFile(a parley.Attributes, f *ReplicatedFile) reply {
 	switch kind := a.Kind(); {
 	case a.Get(parley.AttrFile) == "":
 	case kind != "" && kind != parley.KindNotice && kind != parley.KindAction:
-		return reply{code: parley.CodeBadText, reason: reasonFileKind}
+		return refusedFileNotAllowed
 	case f == nil:
 		return refusedUploadAgain
 	}

@@ -232,7 +232,7 @@ func (p *page) collectHistory(st *state, name, reader string, before uint64, asS
 		p.result.Code = parley.CodeNoSuchUser
 		return
 	case r.members[reader].role < parley.RoomMember:
-		p.result = reply{code: parley.CodePermissionDenied, reason: reasonNoMember}.result()
+		p.result = refusedNotAMember.result()
 		return
 	}
 	_, to = st.directory.names(box)

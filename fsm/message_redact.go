@@ -77,7 +77,7 @@ func (st *state) admitRedaction(send *sendCmd) (deletion redaction, refusal repl
 	}
 	_, pos, target := st.findTarget(send)
 	if pos == 0 {
-		return redaction{}, reply{code: parley.CodeBadRequest, reason: reasonNoMessage}
+		return redaction{}, refusedNoSuchMessage
 	}
 	if st.isAuthor(send, target) {
 		return redaction{pos: uint64(target.ID)}, reply{}
@@ -85,7 +85,7 @@ func (st *state) admitRedaction(send *sendCmd) (deletion redaction, refusal repl
 	r := st.rooms[send.to]
 	moderates := r != nil && r.members[send.sender()].role >= parley.RoomModerator
 	if !moderates {
-		return redaction{}, reply{code: parley.CodePermissionDenied, reason: reasonNotSender}
+		return redaction{}, refusedNotAuthorToDelete
 	}
 	return redaction{pos: uint64(target.ID), by: strings.Clone(send.senderName())}, reply{}
 }

@@ -46,7 +46,7 @@ func (send *sendCmd) apply(st *state, from origin) reply {
 // it. All checks come first, so that a refused message neither evicts nor redacts anything.
 func (send *sendCmd) store(st *state) reply {
 	if st.limits.DiskFull && !st.isAllowedOnFullDisk(send) {
-		return reply{code: parley.CodeMailboxFull, reason: reasonDiskFull}
+		return refusedDiskFull
 	}
 	st.normalizeSenderName(send)
 	deletion, rep := st.admitRedaction(send)
@@ -150,7 +150,7 @@ func (st *state) admitToRoom(send *sendCmd, r *room) reply {
 // r is nil for a direct message. planSpace changes nothing.
 func (st *state) planSpace(send *sendCmd, box *mailbox, r *room) (evict int, refusal reply) {
 	if n, limit := len(send.body()), st.limits.BodyBytes; uint64(n) > limit {
-		return 0, reply{code: parley.CodeBodyTooLarge, reason: reasonBody, value: limit, size: clampUint32(n)}
+		return 0, refusedTextTooLarge.withValue(limit).withSize(n)
 	}
 	size := send.size()
 	toRoom := r != nil
@@ -170,11 +170,11 @@ func (st *state) planSpace(send *sendCmd, box *mailbox, r *room) (evict int, ref
 		return evict, reply{}
 	}
 	if !toRoom {
-		return 0, reply{code: parley.CodeMailboxFull, reason: reasonMailBytes, value: limit}
+		return 0, refusedAllMailboxesFull.withValue(limit)
 	}
 	n := st.countToFree(box, excess)
 	if n == 0 {
-		return 0, reply{code: parley.CodeMailboxFull, reason: reasonHistory, value: limit}
+		return 0, refusedHistoryFull.withValue(limit)
 	}
 	return max(evict, n), reply{}
 }
@@ -184,12 +184,12 @@ func (st *state) planSpace(send *sendCmd, box *mailbox, r *room) (evict int, ref
 func (st *state) checkMailboxQuotas(send *sendCmd, box *mailbox) reply {
 	messages := box.count() + 1
 	if quota := st.senderQuota(send, st.limits.MailboxMessages, messages); messages > quota {
-		return reply{code: parley.CodeMailboxFull, reason: reasonUnread, value: quota}
+		return refusedTooManyUnreadMessages.withValue(quota)
 	}
 	size := send.size()
 	bytes := box.addedBytes - box.removedBytes + size
 	if quota := st.senderQuota(send, st.limits.MailboxBytes, bytes); bytes > quota {
-		return reply{code: parley.CodeMailboxFull, reason: reasonMailboxBytes, value: quota, size: clampUint32(int(size))}
+		return refusedTooManyUnreadBytes.withValue(quota).withSize(int(size))
 	}
 	return reply{}
 }
@@ -271,9 +271,9 @@ func (send *sendCmd) setAttributes(changes map[string]string) {
 func (r *room) checkCanSend(sender member, bypassModeration bool) reply {
 	switch {
 	case sender.role < parley.RoomMember:
-		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
+		return refusedNotAMember
 	case !r.settings.MaySpeak(sender.role) && !bypassModeration:
-		return reply{code: parley.CodePermissionDenied, reason: reasonModerated}
+		return refusedRoomModerated
 	}
 	return reply{}
 }

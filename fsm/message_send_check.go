@@ -53,13 +53,13 @@ func checkSend(c parley.Send, as *parley.Actor, file *ReplicatedFile) (checked c
 func checkTexts(c parley.Send) reply {
 	switch {
 	case len(c.Body) > maxText:
-		return reply{code: parley.CodeBodyTooLarge, reason: reasonBody, value: maxText, size: clampUint32(len(c.Body))}
+		return refusedTextTooLarge.withValue(maxText).withSize(len(c.Body))
 	case !utf8.ValidString(c.Body):
-		return reply{code: parley.CodeBadText, reason: reasonNotUTF8}
+		return refusedInvalidUTF8
 	case c.Attributes.Urgent() && !c.Attributes.IsText():
-		return reply{code: parley.CodeBadText, reason: reasonUrgentKind}
+		return refusedUrgentNotAllowed
 	case !c.Attributes.Valid():
-		return reply{code: parley.CodeBadText, reason: reasonAttributes}
+		return refusedBadAttributes
 	}
 	return reply{}
 }
@@ -76,7 +76,7 @@ func (c *checkedSend) checkSender(as *parley.Actor) reply {
 	}
 	from, err := parse(c.From)
 	if err != nil {
-		return reply{code: parley.CodeBadText, reason: reasonFrom}
+		return refusedBadSender
 	}
 	c.From = from.DisplayName
 	// A webhook's case-folded name is not stored here, because the command's actor already has it.

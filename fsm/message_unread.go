@@ -355,7 +355,7 @@ func (c *markCmd) apply(st *state, from origin) reply {
 	}
 	switch {
 	case box == nil && isRoom(c.Conversation):
-		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
+		return refusedNotAMember
 	case box == nil: // the two users have no DM history, so there is nothing to mark
 	case !isRoom(c.Conversation):
 		if upTo > box.readMarker {

@@ -33,7 +33,7 @@ func (st *state) senderMembership(r *room, send *sendCmd) member {
 func (st *state) addWebhook(creator string, t token) reply {
 	r := st.rooms[t.room]
 	if r == nil {
-		return reply{code: parley.CodePermissionDenied, reason: reasonNoMember}
+		return refusedNotAMember
 	}
 	t.creator = creator
 	t.member = r.members[creator]
@@ -41,14 +41,14 @@ func (st *state) addWebhook(creator string, t token) reply {
 		return rep
 	}
 	if t.urgent && r.settings.ModeratorsUrgent && t.member.role < parley.RoomModerator {
-		return reply{code: parley.CodePermissionDenied, reason: reasonUrgentRole}
+		return refusedUrgentNeedsModerator
 	}
 	webhooks := slices.DeleteFunc(st.copyTokens(t.room), func(old token) bool { return expired(old.expires, st.now) })
 	if quota := webhookQuota(t.member.role); uint64(len(webhooks)) >= quota {
-		return reply{code: parley.CodeTooManyTokens, reason: reasonHooks, value: quota}
+		return refusedTooManyWebhooks.withValue(quota)
 	}
 	if st.login(t.room).token(t.hash.ID()) != nil {
-		return reply{code: parley.CodeBadRequest, reason: reasonTokenTaken}
+		return refusedTokenIDTaken
 	}
 	st.putWebhooks(t.room, append(webhooks, t))
 	return reply{}
@@ -165,9 +165,6 @@ func (send *sendCmd) hashKey() uint64 {
 	h.Write([]byte(send.attributes().Get(parley.AttrHook) + send.attributes().Get(parley.AttrKey)))
 	return h.Sum64() | 1
 }
-
-// reasonWebhookNotUrgent is no refusal, but only a value of sendCmd.notPaged.
-const reasonWebhookNotUrgent reason = 226
 
 // prependLine puts a line before the text of a message, where notifications and previews show it. It
 // cuts the end of a text that would become too long.

@@ -50,7 +50,7 @@ func foldRoomName(room *string) (rep reply) {
 func foldWith(parse func(string) (name.Name, error), s string, code parley.Code) (key, displayName string, rep reply) {
 	n, err := parse(s)
 	if err != nil {
-		rep = reply{code: code, reason: nameReasons[err]}
+		rep = nameRefusals[err].withCode(code)
 	}
 	return n.Key, n.DisplayName, rep
 }

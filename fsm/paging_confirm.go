@@ -56,19 +56,19 @@ func (st *state) admitStop(send *sendCmd, r *room) reply {
 		return reply{}
 	}
 	if send.as.kind != asUser || st.hasSendOnlyToken(send) {
-		return reply{code: parley.CodePermissionDenied, reason: reasonConfirmLogin}
+		return refusedConfirmNeedsLogin
 	}
 	cancels := send.attributes().Kind() == parley.KindCancel
 	if u == nil {
 		switch _, pos, target := st.findTarget(send); {
 		case pos == 0 || !target.Attributes.Urgent():
-			return reply{code: parley.CodeBadRequest, reason: reasonNotUrgent}
+			return refusedNoSuchUrgentMessage
 		case cancels || st.isAuthor(send, target):
-			return reply{code: parley.CodeBadRequest, reason: reasonUrgentEnded}
+			return refusedUrgentMessageEnded
 		}
 	}
 	if cancels && (r == nil || r.members[send.sender()].role < parley.RoomModerator) {
-		return reply{code: parley.CodePermissionDenied, reason: reasonCancel}
+		return refusedNotAuthorToCancel
 	}
 	return reply{}
 }
@@ -82,8 +82,6 @@ const (
 	confirmMACSize = 16
 	confirmNumbers = 16 // bytes
 )
-
-var refusedConfirmLink = reply{code: parley.CodePermissionDenied, reason: reasonConfirmLink}
 
 func (st *state) signConfirmLink(claim []byte) []byte {
 	mac := hmac.New(sha256.New, []byte("confirm\x00"+st.ticketKey)) // the prefix keeps it from signing a ticket
@@ -140,7 +138,7 @@ type confirmByLinkCmd struct{ parley.ConfirmByLink }
 
 func (c *confirmByLinkCmd) check(actor) reply {
 	if len(c.Secret) > base64.RawURLEncoding.EncodedLen(confirmMACSize+confirmNumbers+maxName) {
-		return refusedConfirmLink
+		return refusedBadConfirmLink
 	}
 	return reply{}
 }
@@ -148,11 +146,11 @@ func (c *confirmByLinkCmd) check(actor) reply {
 func (c *confirmByLinkCmd) apply(st *state, from origin) reply {
 	user, id, ok := st.openConfirmLink(c.Secret)
 	if !ok {
-		return refusedConfirmLink
+		return refusedBadConfirmLink
 	}
 	u := st.openUrgentMessage(id)
 	if u == nil || !u.Active(timeOf(st.now)) {
-		return reply{code: parley.CodeBadRequest, reason: reasonUrgentEnded}
+		return refusedUrgentMessageEnded
 	}
 	send := &sendCmd{to: u.To}
 	if !isRoom(send.to) {

@@ -229,7 +229,7 @@ func (f *FSM) DeviceToTest(q parley.TestDevice) (Device, parley.Result) {
 	}
 	d, found := f.Device(user, parley.ItemDevice+q.ID)
 	if !found {
-		return d, reply{code: parley.CodeBadRequest, reason: reasonNoDevice}.result()
+		return d, refusedNoSuchDevice.result()
 	}
 	if parsed, _ := parley.ParseDevice(d.Value); f.Policy().PushHosts.Service(parsed.Host()) == "" {
 		return d, refuseHost(parsed)

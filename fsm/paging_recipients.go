@@ -277,7 +277,7 @@ func (r *room) chooseAddressee(keys []string) string {
 func (st *state) admitAddressees(send *sendCmd, r *room) reply {
 	named, _ := st.named(send, r)
 	if st.isRestricted(send, r) && len(named) == 0 && (r.onCall == "" || r.onCall == send.sender()) {
-		return reply{code: parley.CodePermissionDenied, reason: reasonUrgentAll}
+		return refusedMentionAllNeedsModerator
 	}
 	return reply{}
 }

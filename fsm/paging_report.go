@@ -93,7 +93,7 @@ func (f *FSM) getReport(q parley.GetReport) parley.Result {
 	q.Conversation, _ = foldConversation(q.Conversation) // an invalid name has no report
 	q.By, _ = foldConversation(q.By)                     // a webhook has the name of its room
 	now := f.cfg.Now()
-	result := reply{code: parley.CodeNoSuchUser, reason: reasonNoReport}.result()
+	result := refusedNoSuchReport.result()
 	f.mu.RLock()
 	if u := f.st.findReport(q); u != nil {
 		q.ID = u.ID

@@ -26,10 +26,10 @@ func (st *state) creatorOfMessage(send *sendCmd) (creator string, gone bool) {
 // requires, or has too many open ones already. r is nil for a direct message. It changes nothing.
 func (st *state) admitUrgent(send *sendCmd, r *room) reply {
 	if send.as.kind != asUser {
-		return reply{code: parley.CodePermissionDenied, reason: reasonUrgentLogin}
+		return refusedUrgentNeedsLogin
 	}
 	if r != nil && r.settings.ModeratorsUrgent && st.senderMembership(r, send).role < parley.RoomModerator {
-		return reply{code: parley.CodePermissionDenied, reason: reasonUrgentRole}
+		return refusedUrgentNeedsModerator
 	}
 	if rep := st.admitAddressees(send, r); rep.refused() {
 		return rep
@@ -42,7 +42,7 @@ func (st *state) admitUrgent(send *sendCmd, r *room) reply {
 		}
 	}
 	if quota := urgentQuota(len(st.urgent)); own >= quota {
-		return reply{code: parley.CodeMailboxFull, reason: reasonUrgentOpen, value: quota}
+		return refusedTooManyUrgentMessages.withValue(quota)
 	}
 	return reply{}
 }
@@ -161,9 +161,9 @@ func notPagedWarning(why reason) string {
 	switch why {
 	case reasonWebhookNotUrgent:
 		return prefix + "this webhook was not made for urgent messages (parley token issue --urgent)."
-	case reasonUrgentRole:
+	case refusedUrgentNeedsModerator.reason:
 		return prefix + "only moderators may page in this room, and the creator of this webhook is none."
-	case reasonUrgentAll:
+	case refusedMentionAllNeedsModerator.reason:
 		return prefix + "only moderators may page everybody in this room, and this message names nobody."
 	}
 	return prefix + "the creator of this webhook has too many unconfirmed urgent messages."

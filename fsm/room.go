@@ -209,11 +209,11 @@ func isShortLine(text string) bool {
 func checkSettings(s *parley.RoomSettings) reply {
 	switch {
 	case !isShortLine(s.Topic):
-		return reply{code: parley.CodeBadText, reason: reasonTopic}
+		return refusedBadTopic
 	case s.EscalationDelay() >= parley.UrgentFor:
-		return reply{code: parley.CodeBadRequest, reason: reasonEscalation}
+		return refusedBadEscalation
 	case s.OnCall != "" && foldUserName(&s.OnCall).refused():
-		return noOnCallUser
+		return refusedNoSuchOnCallUser
 	}
 	return reply{}
 }
@@ -228,14 +228,12 @@ func checkRoomChange(c *parley.RoomChange) reply {
 	return rep
 }
 
-var noOnCallUser = reply{code: parley.CodeNoSuchUser, reason: reasonNoOnCallUser}
-
 // refuseOnCall says why somebody who is no member of a room cannot be on call.
 func (st *state) refuseOnCall(user string) reply {
 	if st.directory.get(user) == nil {
-		return noOnCallUser
+		return refusedNoSuchOnCallUser
 	}
-	return reply{code: parley.CodePermissionDenied, reason: reasonOnCall}
+	return refusedOnCallNotAMember
 }
 
 // displayed returns checked settings as clients see them, with the display name of who is on call.
@@ -273,13 +271,13 @@ func (c *createRoomCmd) apply(st *state, from origin) reply {
 	case st.rooms[c.Name] != nil:
 		return reply{code: parley.CodeNameTaken}
 	case c.By != "" && st.directory.get(c.By) == nil:
-		return reply{code: parley.CodeNoSuchUser, reason: reasonNoIssuer}
+		return refusedNoSuchIssuer
 	case st.limits.DiskFull:
-		return reply{code: parley.CodeTooManyUsers, reason: reasonDiskFull}
+		return refusedDiskFull.withCode(parley.CodeTooManyUsers)
 	case uint64(len(st.rooms)) >= quota:
-		return reply{code: parley.CodeTooManyUsers, reason: reasonRooms, value: quota}
+		return refusedTooManyRooms.withValue(quota)
 	case len(st.joined[c.By]) >= maxRoomsOfUser:
-		return reply{code: parley.CodeTooManyUsers, reason: reasonRoomsOfUser, value: maxRoomsOfUser}
+		return refusedTooManyRoomsJoined.withValue(maxRoomsOfUser)
 	case c.Settings.OnCall != "" && c.Settings.OnCall != c.By:
 		return st.refuseOnCall(c.Settings.OnCall)
 	}
@@ -292,7 +290,7 @@ func (c *createRoomCmd) apply(st *state, from origin) reply {
 	if c.By != "" {
 		r.creator = st.directory.get(c.By).incarnation
 		if st.roomsCreated[r.creator] >= maxRoomsCreated {
-			return reply{code: parley.CodeTooManyUsers, reason: reasonRoomsMade, value: maxRoomsCreated}
+			return refusedTooManyRoomsCreated.withValue(maxRoomsCreated)
 		}
 		st.roomsCreated[r.creator]++
 	}
@@ -330,13 +328,13 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 		settings.RetentionDays != r.settings.RetentionDays
 	switch {
 	case isPlainMember(role) && !sameButForTopic(settings, r.settings):
-		return reply{code: parley.CodePermissionDenied, reason: reasonOnlyTopic}
+		return refusedRoleTooLowForSettings
 	case !r.settings.MayManage(role):
 		return refuseManaging(role)
 	case !r.settings.MaySetTopic(role):
-		return reply{code: parley.CodePermissionDenied, reason: reasonTopicLocked}
+		return refusedRoleTooLowForTopic
 	case retentionChanges && role < parley.RoomOwner:
-		return refusedRoomRole
+		return refusedRoleTooLow
 	case onCall != "" && r.members[onCall].role < parley.RoomMember:
 		return st.refuseOnCall(onCall)
 	}
@@ -370,9 +368,9 @@ func sameButForTopic(a, b parley.RoomSettings) bool {
 // refuseManaging returns the refusal for a user with this role who may not invite or set the topic.
 func refuseManaging(role parley.RoomRole) reply {
 	if role < parley.RoomMember {
-		return refusedRoomRole
+		return refusedRoleTooLow
 	}
-	return reply{code: parley.CodePermissionDenied, reason: reasonManage}
+	return refusedRoleTooLowToManage
 }
 
 // deleteRoomCmd deletes a room with its messages, members and webhooks. It needs an owner.
@@ -388,7 +386,7 @@ func (c *deleteRoomCmd) apply(st *state, from origin) reply {
 	case r == nil:
 		return reply{code: parley.CodeNoSuchUser}
 	case r.issuerRole(from.as, c.By) != parley.RoomOwner:
-		return refusedRoomRole
+		return refusedRoleTooLow
 	}
 	st.abortUrgent(st.displayName(c.Name, c.Name)+" was deleted", func(u *urgentMessage) bool { return u.To == c.Name })
 	deleted := st.roomEvent(parley.EventRoomDeleted, c.Name, from.as, c.By)

@@ -144,9 +144,9 @@ func (st *state) chargeWrite(send *sendCmd, r *room, isNew bool) reply {
 	var rep reply
 	switch own, shared := st.writeQuotas(send, r, isNew); {
 	case !own.admits(used[person], message):
-		rep = reply{code: parley.CodeMailboxFull, reason: reasonMemberWrites, value: own.bytes, size: clampUint32(int(own.messages))}
+		rep = refusedRoomRateLimit.withValue(own.bytes).withSize(int(own.messages))
 	case isNew && !shared.admits(used[allNewMembers], message):
-		rep = reply{code: parley.CodeMailboxFull, reason: reasonNewMemberWrites, value: shared.bytes, size: clampUint32(int(shared.messages))}
+		rep = refusedNewMemberRateLimit.withValue(shared.bytes).withSize(int(shared.messages))
 	}
 	if rep.refused() {
 		reserve := person + suffixReserve
@@ -185,7 +185,7 @@ func (st *state) planEviction(send *sendCmd, box *mailbox, r *room, evict, befor
 		fraction += r.evicted.fraction
 	}
 	if quota := send.as.evictionQuota(messages); fraction > roomFraction(quota, messages) {
-		return r.evicted, reply{code: parley.CodeMailboxFull, reason: reasonNewMember, value: quota}
+		return r.evicted, refusedNewMemberEvictionLimit.withValue(quota)
 	}
 	return hourlyEviction{st.hour(), fraction}, reply{}
 }

@@ -89,7 +89,7 @@ func (c *setRoleCmd) check(as actor) reply {
 		return reply{code: parley.CodeBadRequest}
 	}
 	if !isShortLine(c.Comment) {
-		return reply{code: parley.CodeBadText, reason: reasonComment}
+		return refusedBadComment
 	}
 	rep := cmp.Or(foldRoomName(&c.Room), foldIssuer(&c.By, as))
 	if rep.refused() || c.User == "" && c.By != "" { // an empty User means the issuer's own role
@@ -126,24 +126,24 @@ func (c *setRoleCmd) changeRole(st *state, from origin, r *room, user string) re
 	by := r.issuerRole(from.as, c.By)
 	switch allowed := mayChangeRole(r, by, was.role, role, self); {
 	case !allowed && joins && was.role == parley.RoomBanned:
-		return reply{code: parley.CodePermissionDenied, reason: reasonBanned}
+		return refusedBanned
 	case !allowed && joins:
-		return reply{code: parley.CodePermissionDenied, reason: reasonInvited}
+		return refusedRoomInviteOnly
 	case !allowed && by >= parley.RoomModerator && was.role < parley.RoomMember && role >= parley.RoomMember:
-		return reply{code: parley.CodePermissionDenied, reason: reasonTargetNoMember}
+		return refusedTargetNotAMember
 	case !allowed && role == parley.RoomInvited && !r.settings.MayManage(by):
 		return refuseManaging(by)
 	case !allowed && role == parley.RoomInvited && was.role == parley.RoomBanned:
-		return reply{code: parley.CodePermissionDenied, reason: reasonTargetBanned}
+		return refusedTargetBanned
 	case !allowed:
-		return refusedRoomRole
+		return refusedRoleTooLow
 	case was.role == role, was.role > role && role == parley.RoomInvited: // members need no invitation
 		return reply{}
 	case role > parley.RoomBanned && st.directory.get(user) == nil:
-		return reply{code: parley.CodeNoSuchUser, reason: reasonNoUser}
+		return refusedNoSuchUser
 	case role == parley.RoomInvited && isPlainMember(by) && r.count[parley.RoomInvited] >= maxInvited:
 		// Otherwise one member could fill the room with invitations, so that nobody can join or be banned.
-		return reply{code: parley.CodeTooManyUsers, reason: reasonInvitedUsers, value: maxInvited}
+		return refusedTooManyInvitedUsers.withValue(maxInvited)
 	}
 	if rep := st.checkMemberQuotas(from.as, r, user, role); rep.refused() {
 		return rep
@@ -178,13 +178,13 @@ func (st *state) checkMemberQuotas(as actor, r *room, user string, role parley.R
 	}
 	switch was := r.members[user].role; {
 	case was == parley.RoomNobody && uint64(len(r.members)) >= as.quota(maxRoomMembers):
-		return reply{code: parley.CodeTooManyUsers, reason: reasonRoomMembers, value: as.quota(maxRoomMembers)}
+		return refusedRoomFull.withValue(as.quota(maxRoomMembers))
 	case was == parley.RoomNobody && uint64(st.members) >= as.memberQuota(role):
-		return reply{code: parley.CodeTooManyUsers, reason: reasonMembers, value: as.memberQuota(role)}
+		return refusedTooManyMemberships.withValue(as.memberQuota(role))
 	case role == parley.RoomBanned && r.count[parley.RoomBanned] >= maxBans:
-		return reply{code: parley.CodeTooManyUsers, reason: reasonBans, value: maxBans}
+		return refusedTooManyBans.withValue(maxBans)
 	case was <= parley.RoomBanned && role > parley.RoomBanned && len(st.joined[user]) >= roomsOfUser:
-		return reply{code: parley.CodeTooManyUsers, reason: reasonRoomsOfUser, value: uint64(roomsOfUser)}
+		return refusedTooManyRoomsJoined.withValue(uint64(roomsOfUser))
 	}
 	return reply{}
 }

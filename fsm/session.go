@@ -81,7 +81,7 @@ func applyInSession(st *state, o *op) reply {
 		return over
 	}
 	if o.answered >= o.seq {
-		return reply{code: parley.CodeBadRequest, reason: reasonNumbers}
+		return refusedBadSessionNumbers
 	}
 	st.dropAnsweredReplies(s, o.answered)
 	switch last := s.last(); {
@@ -91,9 +91,9 @@ func applyInSession(st *state, o *op) reply {
 		st.touchSession(s, o.pos)
 		return *s.replies.at(int(o.seq - s.answered - 1))
 	case o.seq > last+1:
-		return reply{code: parley.CodeOutOfOrder, reason: reasonOrder, value: last}
+		return refusedOutOfOrder.withValue(last)
 	case o.seq > s.answered+sessionWindow:
-		return reply{code: parley.CodeOverloaded, reason: reasonWindow, value: sessionWindow}
+		return refusedSessionWindowFull.withValue(sessionWindow)
 	}
 	p := perform(st, o)
 	if opens {
