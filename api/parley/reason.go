@@ -2,6 +2,8 @@ package parley
 
 import "errors"
 
+//go:generate go test -run TestReasonsPageIsCurrent -update
+
 // Reason names the exact cause of a refusal or an error, such as "DISK_FULL". Its [Code] is the
 // class: several reasons can share one. Clients compare reasons, and never the text in Detail.
 //
@@ -9,7 +11,8 @@ import "errors"
 // reason. The field Reason of a [Result] or an [Error] may be empty then, so read it with
 // [ReasonOf]. New reasons can appear; a client that does not know one goes by the code.
 //
-// The constants are grouped by their usual code. A few also come with another one.
+// The constants are grouped by their usual code. A few also come with another one. The table in
+// docs/reasons.md is generated from them and their comments.
 type Reason string
 
 // ReasonOf returns the reason of the *Error that err is or wraps. If there is none, it returns the
@@ -32,12 +35,14 @@ func (e *Error) WithReason(r Reason) *Error {
 	return &c
 }
 
-// Users and rooms that do not exist. The code is [CodeNoSuchUser].
+// Users, rooms and reports that do not exist. The code is [CodeNoSuchUser].
 const (
 	// No user has this name.
 	ReasonNoSuchUser Reason = "NO_SUCH_USER"
 	// No room has this name, or the user asks for the description of a hidden room.
 	ReasonNoSuchRoom Reason = "NO_SUCH_ROOM"
+	// The conversation has no such urgent message that the user may see, or its report is forgotten.
+	ReasonNoSuchReport Reason = "NO_SUCH_REPORT"
 	// The room is hidden from this user, who was removed from it.
 	ReasonRemovedFromRoom Reason = "REMOVED_FROM_ROOM"
 )
@@ -90,8 +95,6 @@ const (
 	ReasonBadDevice Reason = "BAD_DEVICE"
 	// The quiet hours are not two times and a time zone.
 	ReasonBadQuietHours Reason = "BAD_QUIET_HOURS"
-	// The delay of a room's escalation is too long.
-	ReasonBadEscalation Reason = "BAD_ESCALATION"
 	// This kind of message cannot be urgent.
 	ReasonUrgentNotAllowed Reason = "URGENT_NOT_ALLOWED"
 	// This kind of message cannot have a file.
@@ -187,19 +190,27 @@ const (
 	ReasonCreationRateLimit Reason = "CREATION_RATE_LIMIT"
 )
 
-// Tokens, webhooks and invitations. The code is [CodeTooManyTokens] or [CodeNoSuchToken].
+// Quotas for tokens and webhooks. The code is [CodeTooManyTokens].
 const (
 	// The user has too many tokens.
 	ReasonTooManyTokens Reason = "TOO_MANY_TOKENS"
 	// The room has too many webhooks.
 	ReasonTooManyWebhooks Reason = "TOO_MANY_WEBHOOKS"
+)
+
+// Tokens, webhooks and invitations that do not exist. The code is [CodeNoSuchToken].
+const (
 	// The user has no token with this ID.
 	ReasonNoSuchToken Reason = "NO_SUCH_TOKEN"
 	// The room has no webhook with this ID that this user may revoke.
 	ReasonNoSuchWebhook Reason = "NO_SUCH_WEBHOOK"
 	// There is no invitation with this ID.
 	ReasonNoSuchInvitation Reason = "NO_SUCH_INVITATION"
-	// The administrator has too many invitations, or too many reset links. The code is [CodeTooManyInvites].
+)
+
+// Quotas for links. The code is [CodeTooManyInvites].
+const (
+	// The administrator has too many invitations, or too many reset links.
 	ReasonTooManyLinks Reason = "TOO_MANY_LINKS"
 )
 
@@ -213,7 +224,7 @@ const (
 
 // Stale reads that a node without a majority refuses. The code is [CodeNoQuorum]: another node may answer.
 const (
-	// An administrator has turned stale reads off.
+	// Root has turned stale reads off.
 	ReasonStaleReadsDisabled Reason = "STALE_READS_DISABLED"
 	// The node's data is older than the policy allows.
 	ReasonStateTooOld Reason = "STATE_TOO_OLD"
@@ -245,7 +256,7 @@ const (
 const (
 	// Only an administrator may do this.
 	ReasonAdminRequired Reason = "ADMIN_REQUIRED"
-	// Only root on a node may do this, through the admin socket.
+	// Only root on a node may do this, with "parley admin".
 	ReasonRootRequired Reason = "ROOT_REQUIRED"
 	// The user is an administrator, whom only root can disable or enable, and who can get no reset link.
 	ReasonTargetIsAdministrator Reason = "TARGET_IS_ADMINISTRATOR"
@@ -287,7 +298,7 @@ const (
 	ReasonPushHostNotAllowed Reason = "PUSH_HOST_NOT_ALLOWED"
 	// The link behind a Confirm button is forged, or its device or user has gone.
 	ReasonBadConfirmLink Reason = "BAD_CONFIRM_LINK"
-	// An administrator has turned files off.
+	// Root has turned files off.
 	ReasonFilesDisabled Reason = "FILES_DISABLED"
 	// The Host header of an HTTP request names no host of this node.
 	ReasonUnknownHost Reason = "UNKNOWN_HOST"
@@ -317,7 +328,7 @@ const (
 
 // Invalid requests. The code is [CodeBadRequest].
 const (
-	// Session, Seq and Answered contradict each other or the command.
+	// The session numbers (Session, Seq and Answered, or "once" in JSON and gRPC) contradict each other or the command.
 	ReasonBadSessionNumbers Reason = "BAD_SESSION_NUMBERS"
 	// The command would not be read from the log as it was written. That is a bug in Parley.
 	ReasonNotEncodable Reason = "NOT_ENCODABLE"
@@ -327,8 +338,8 @@ const (
 	ReasonNoSuchUrgentMessage Reason = "NO_SUCH_URGENT_MESSAGE"
 	// The urgent message to cancel, or behind a Confirm button, is no longer open.
 	ReasonUrgentMessageEnded Reason = "URGENT_MESSAGE_ENDED"
-	// The conversation has no such urgent message that the user may see, or its report is forgotten.
-	ReasonNoSuchReport Reason = "NO_SUCH_REPORT"
+	// The delay of a room's escalation is too long.
+	ReasonBadEscalation Reason = "BAD_ESCALATION"
 	// The user has no device with this ID.
 	ReasonNoSuchDevice Reason = "NO_SUCH_DEVICE"
 	// The user has tested devices too often.
@@ -347,11 +358,11 @@ const (
 	ReasonBadTokenScope Reason = "BAD_TOKEN_SCOPE"
 	// A token for a room has an invalid room name, or the full scope.
 	ReasonBadTokenRoom Reason = "BAD_TOKEN_ROOM"
-	// A token that is no webhook is marked as urgent.
+	// A token that is not a webhook is marked as urgent.
 	ReasonUrgentNeedsWebhook Reason = "URGENT_NEEDS_WEBHOOK"
 	// A value of the policy is unknown, malformed or too large.
 	ReasonBadPolicy Reason = "BAD_POLICY"
-	// The text is no email address.
+	// The text is not an email address.
 	ReasonBadAddress Reason = "BAD_ADDRESS"
 	// The user has no link to single sign-on.
 	ReasonNotLinked Reason = "NOT_LINKED"
@@ -363,7 +374,7 @@ const (
 const (
 	// Single sign-on is turned off.
 	ReasonSSOOff Reason = "SSO_OFF"
-	// The company's provider is down, or has not answered in time.
+	// The identity provider is down, or has not answered in time.
 	ReasonProviderUnavailable Reason = "PROVIDER_UNAVAILABLE"
 	// The provider's answer is not valid for this login, its code was used, or the provider refuses Parley's client ID or secret.
 	ReasonSSOLoginRefused Reason = "SSO_LOGIN_REFUSED"
@@ -379,14 +390,13 @@ const (
 	ReasonAlreadyLinked Reason = "ALREADY_LINKED"
 )
 
-// Refused changes to the cluster itself. The code is [CodeBadRequest], or [CodeUnsupported] for
-// ReasonUpgradePending.
+// Refused changes to the cluster itself. The code is [CodeBadRequest].
 const (
 	// No node of the cluster has this name.
 	ReasonNoSuchNode Reason = "NO_SUCH_NODE"
 	// The name for a new node is invalid, or a node has it already.
 	ReasonBadNodeName Reason = "BAD_NODE_NAME"
-	// Too many names have a join token.
+	// 64 names already have a join token.
 	ReasonTooManyJoinTokens Reason = "TOO_MANY_JOIN_TOKENS"
 	// The node that should lead is down, drained or behind.
 	ReasonNodeNotReady Reason = "NODE_NOT_READY"
@@ -394,10 +404,16 @@ const (
 	ReasonMajorityAtRisk Reason = "MAJORITY_AT_RISK"
 	// Too few of the future voters have all files.
 	ReasonFilesNotReplicated Reason = "FILES_NOT_REPLICATED"
+)
+
+// Rolling upgrades. The code is [CodeUnsupported].
+const (
 	// This needs a newer version of the state than the cluster has yet.
 	ReasonUpgradePending Reason = "UPGRADE_PENDING"
 )
 
-// ReasonLocalError is what "parley --json" reports if the command line itself fails, for example on
-// a missing file. The cluster has not answered it, so its code is [CodeInterrupted].
-const ReasonLocalError Reason = "LOCAL_ERROR"
+// Failures that are not an answer of the cluster. The code is [CodeInterrupted].
+const (
+	// The command line itself has failed, for example on a missing file. Only "parley --json" reports this.
+	ReasonLocalError Reason = "LOCAL_ERROR"
+)
