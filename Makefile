@@ -57,7 +57,7 @@ sbom: ## the software bill of materials, as CycloneDX JSON: parley.cdx.json
 
 .PHONY: e2e
 e2e: ## clusters of real processes: test/e2e, test/browser and a sample of test/matrix
-	$(GO) test -count=1 -v ./test/...
+	$(GO) test -count=1 -v ./test/e2e ./test/browser ./test/matrix
 
 .PHONY: setup-test
 setup-test: ## the manual on machines in namespaces, with an ACME authority and Chromium; as root, in five minutes

@@ -48,7 +48,7 @@ SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
 version=$(git describe --tags --match 'v*' 2>/dev/null || echo "v0.0.0-$(git log -1 --format=%cd-%h --date=format:%Y%m%d)")
 export SOURCE_DATE_EPOCH VERSION=${version#v} CGO_ENABLED=0 LC_ALL=C MANUAL=dist/manual
 # Go's own stamp differs from the version in the file names, and is missing in a linked worktree.
-ldflags="-s -w -X $($GO list -m)/internal/server.version=$version"
+ldflags="-s -w -X $($GO list -m)/cmd/parley/server.version=$version"
 
 rm -rf dist
 mkdir dist
