@@ -11,6 +11,8 @@ CYCLONEDX   = github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 BUF         = github.com/bufbuild/buf/cmd/buf@v1.75.0
 GOVULNCHECK = golang.org/x/vuln/cmd/govulncheck@v1.8.0
 
+##@ Everyday work
+
 .PHONY: run
 run: ## three nodes on this machine
 	$(GO) run ./cmd/parley dev
@@ -18,14 +20,6 @@ run: ## three nodes on this machine
 .PHONY: test
 test: ## all tests but the slow and optional ones; lists what was skipped
 	@GO='$(GO)' .ci/test ./...
-
-.PHONY: race
-race: ## all tests with the race detector: a quarter of an hour
-	$(GO) test -race -timeout 30m ./...
-
-.PHONY: fuzz
-fuzz: ## every fuzz target for FUZZTIME (60s)
-	@GO='$(GO)' .ci/fuzz $(FUZZTIME)
 
 .PHONY: lint
 lint: lint-web ## gofmt, vet, iflint, staticcheck, licences, known vulnerabilities, and lint-web
@@ -35,6 +29,16 @@ lint: lint-web ## gofmt, vet, iflint, staticcheck, licences, known vulnerabiliti
 	$(GO) run $(STATICCHECK) ./...
 	GO='$(GO)' .ci/licences
 	.ci/vulncheck $(GOVULNCHECK)
+
+.PHONY: generate
+generate: ## regenerate the generated code and reference pages
+	$(GO) generate ./...
+
+.PHONY: help
+help: ## this list
+	@awk -F ':.*## ' '/^##@ / { print gap substr($$0, 5) ":"; gap = "\n" } /^[a-z0-9-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' Makefile
+
+##@ Single checks
 
 .PHONY: lint-web
 lint-web: ## the web client: types (tsc, Debian's package node-typescript), and lines of at most 120 columns
@@ -51,17 +55,33 @@ lint-proto: ## the .proto files (buf lint); 'generate' does it too
 licences: ## licences of all linked modules; fails on one that is not allowed
 	GO='$(GO)' .ci/licences
 
-.PHONY: sbom
-sbom: ## the software bill of materials, as CycloneDX JSON: parley.cdx.json
-	$(GO) run $(CYCLONEDX) app -json -licenses -main cmd/parley -output parley.cdx.json .
+##@ Longer tests
+
+.PHONY: race
+race: ## all tests with the race detector: a quarter of an hour
+	$(GO) test -race -timeout 30m ./...
+
+.PHONY: fuzz
+fuzz: ## every fuzz target for FUZZTIME (60s)
+	@GO='$(GO)' .ci/fuzz $(FUZZTIME)
 
 .PHONY: e2e
 e2e: ## clusters of real processes: test/e2e, test/browser and a sample of test/matrix
 	$(GO) test -count=1 -v ./test/e2e ./test/browser ./test/matrix
 
+.PHONY: push
+push: ## push notifications in real time: dying leaders, urgent messages, 1,000 devices, Chromium; two minutes on a quiet machine
+	$(GO) test -p 1 -run '^TestPush' -count=1 -v ./test/e2e ./test/browser -long
+
 .PHONY: setup-test
 setup-test: ## the manual on machines in namespaces, with an ACME authority and Chromium; as root, in five minutes
 	$(GO) test -count=1 -v -timeout 30m ./test/setup -long
+
+.PHONY: mutants
+mutants: ## mutation testing: check that a test catches each mutant; MUTANT=name runs one
+	$(GO) run ./test/lab/mutants -mutant '$(MUTANT)'
+
+##@ Tests with third-party programs
 
 .PHONY: senders
 senders: ## the real Alertmanager, slack-go, shoutrrr, Apprise, borgmatic and ZFS post to a cluster; needs Debian 12
@@ -74,6 +94,8 @@ login-zitadel: ## single sign-on in Chromium, at the example server of zitadel/o
 .PHONY: login-dex
 login-dex: ## the same at dex, whose first build takes some minutes
 	cd test/providers && ./build-dex.sh && $(GO) test -mod=mod -count=1 -v . -dex bin/dex
+
+##@ Faults and simulations
 
 .PHONY: chaos
 chaos: ## kill nodes under load for a minute
@@ -108,13 +130,7 @@ soak: ## all features under random faults for DURATION (1h); memory, descriptors
 hostile: ## all attacks on a cluster: the scenario attackers of the matrix
 	@$(MAKE) --no-print-directory matrix SCENARIO=attackers
 
-.PHONY: push
-push: ## push notifications in real time: dying leaders, urgent messages, 1,000 devices, Chromium; two minutes on a quiet machine
-	$(GO) test -p 1 -run '^TestPush' -count=1 -v ./test/e2e ./test/browser -long
-
-.PHONY: mutants
-mutants: ## mutation testing: check that a test catches each mutant; MUTANT=name runs one
-	$(GO) run ./test/lab/mutants -mutant '$(MUTANT)'
+##@ Benchmarks
 
 .PHONY: bench
 bench: ## the benchmarks of all packages
@@ -148,6 +164,8 @@ bench-files: ## files, compared with cp and with NATS' object store, in 90 s on 
 bench-smoke: ## a short form of bench-peers, in half a minute
 	cd test/bench && $(GO) run -mod=mod . -smoke
 
+##@ Releases and images for the docs
+
 .PHONY: release
 release: ## archives, Debian packages and checksums, in dist/
 	GO='$(GO)' deploy/release.sh
@@ -156,6 +174,10 @@ release: ## archives, Debian packages and checksums, in dist/
 release-test: ## run the archives in dist/, and install the package in a container with systemd; as root on Debian, in a few minutes
 	deploy/release-test.sh
 
+.PHONY: sbom
+sbom: ## the software bill of materials, as CycloneDX JSON: parley.cdx.json
+	$(GO) run $(CYCLONEDX) app -json -licenses -main cmd/parley -output parley.cdx.json .
+
 .PHONY: screenshots
 screenshots: ## the images in docs/images, from 'parley dev --demo'; needs Debian's chromium, fonts-inter and fonts-noto-color-emoji
 	cd test/browser && $(GO) test -run '^TestReadmeImages$$' -count=1 -v -readme-images '$(abspath docs/images)'
@@ -163,11 +185,3 @@ screenshots: ## the images in docs/images, from 'parley dev --demo'; needs Debia
 .PHONY: recording
 recording: ## the README's recording of a failover; needs Docker, and Debian's tmux and termtosvg
 	docs/images/record-failover.sh
-
-.PHONY: generate
-generate: ## regenerate the generated code
-	$(GO) generate ./...
-
-.PHONY: help
-help: ## this list
-	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/\1|\2/p' Makefile | column -t -s '|'
