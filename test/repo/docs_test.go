@@ -1,6 +1,7 @@
 package repo
 
 import (
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -49,6 +50,23 @@ func TestIndexListsEveryPage(t *testing.T) {
 	for _, page := range sourceFiles(t, ".md") {
 		if filepath.Dir(page) == "docs" && page != index && !slices.Contains(listed, filepath.Base(page)) {
 			t.Errorf("%s does not list %s: add a line that says who it is for", index, page)
+		}
+	}
+}
+
+// TestIndexListsEveryDecision checks that the index of the ADRs has each record, under its current title.
+func TestIndexListsEveryDecision(t *testing.T) {
+	const index = "docs/adr/README.md"
+	lines := strings.Split(readText(t, index), "\n")
+	for _, page := range sourceFiles(t, ".md") {
+		if filepath.Dir(page) != filepath.Dir(index) || page == index {
+			continue
+		}
+		firstLine, _, _ := strings.Cut(readText(t, page), "\n")
+		number, title, _ := strings.Cut(strings.TrimPrefix(firstLine, "# "), ". ")
+		want := fmt.Sprintf("- [ADR %s](%s): %s", number, filepath.Base(page), title)
+		if !slices.Contains(lines, want) {
+			t.Errorf("%s needs this line under the record's subject:\n%s", index, want)
 		}
 	}
 }
