@@ -5,10 +5,11 @@ version: ${VERSION}
 section: net
 maintainer: The Parley authors
 description: |
-  chat cluster that keeps its messages
+  team chat and paging that survive the loss of a machine
   Parley is a chat server for teams and their alerts. It runs on three or five
   machines, and keeps every acknowledged message if a minority of them is lost.
-  It has a web client and needs no database.
+  It can page people: an alert notifies their phones until somebody confirms it.
+  Parley has a web client and needs no database.
 # A node checks the certificates of the ACME authority, of push services and of the login provider.
 depends: [adduser, ca-certificates]
 contents:

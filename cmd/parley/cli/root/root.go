@@ -56,7 +56,8 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 }
 
 const rootHelp = `Parley is a chat server for three or five machines. It keeps every acknowledged
-message, even if a minority of the machines is destroyed.
+message, even if a minority of the machines is destroyed. It also does paging: an
+alert or an urgent message notifies people's phones until somebody confirms it.
 
 Start with 'parley dev', which runs three nodes on this machine. Then run 'parley chat'
 in a second terminal. 'parley init' begins a real cluster.
@@ -66,12 +67,13 @@ Every flag can also be an environment variable or a line of the TOML file --conf
 takes precedence over the environment, and the environment over the file.
 
 Exit status: 0 done, 1 refused or failed, 2 wrong usage, 3 no quorum or no node
-reachable, 4 not confirmed in time, 130 interrupted.`
+reachable, 4 urgent message not confirmed in time, 5 urgent message sent but nobody
+can be reached, 130 interrupted.`
 
 func newRootCmd(a *cli.App) *cobra.Command {
 	root := &cobra.Command{
 		Use:               "parley",
-		Short:             "A chat cluster that keeps its messages",
+		Short:             "Team chat and paging that survive the loss of a machine",
 		Long:              rootHelp,
 		SilenceErrors:     true,
 		SilenceUsage:      true,
