@@ -49,13 +49,23 @@ check_manual() {
   [ -z "$dead" ] || die "dead links: $dead"
 }
 
+# check_help checks that man and bash find the package's pages and completions. The container has neither zsh nor fish.
+check_help() {
+  check 'MANWIDTH=1000 man parley' 'parley-serve(1)'
+  check 'MANWIDTH=1000 man parley serve' '--heartbeat-timeout'
+  check "bash -c 'source /usr/share/bash-completion/bash_completion; _completion_loader parley; complete -p parley'" '__parley_in_quotes'
+  check 'cat /usr/share/zsh/vendor-completions/_parley' '#compdef parley'
+  check 'cat /usr/share/fish/vendor_completions.d/parley.fish' 'complete -c parley'
+}
+
 # boot starts the container, and sets init to the ID of its first process.
 boot() {
   local system=${DEBIAN_ROOT:-$root} mirror
   if [ ! -e "$system/sbin/init" ]; then
     say 'downloading Debian 12, which takes a minute or more'
     mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | sort -u | sed -n 1p)
-    mmdebstrap --quiet --variant=apt --include=systemd-sysv,dbus,adduser,ca-certificates,curl bookworm "$system" ${mirror:+"$mirror"}
+    mmdebstrap --quiet --variant=apt --include=systemd-sysv,dbus,adduser,ca-certificates,curl,man-db,bash-completion \
+      bookworm "$system" ${mirror:+"$mirror"}
   fi
   [ "$system" = "$root" ] || cp -a "$system" "$root"
   say 'booting the container'
@@ -101,6 +111,7 @@ test_package() {
   local ready='parley health --wait 60s'
   check "$install" "Next, run 'parley init"
   check_manual /usr/share/doc/parley
+  check_help
   check 'systemd-analyze verify parley.service && ! systemctl is-active parley'
   check 'echo 127.0.0.1 chat.example.org n1.chat.example.org >> /etc/hosts'
   check 'parley init --domain chat.example.org --acme none --address 127.0.0.1' 'parley join'

@@ -28,6 +28,18 @@ copy_manual() {
   chmod -R u=rwX,go=rX "$1"
 }
 
+# generate_help DIR writes the man pages and the shell completions for the Debian package. With -trimpath,
+# Go compiles the packages only once for this and for the release for this machine.
+generate_help() {
+  local shell
+  mkdir -p "$1/man"
+  TZ=UTC $GO run -trimpath ./cmd/gendocs man "$1/man"
+  gzip -9n "$1"/man/*.1
+  for shell in bash zsh fish; do
+    $GO run -trimpath ./cmd/parley completion "$shell" --config /dev/null > "$1/completion.$shell"
+  done
+}
+
 # print_licences prints the licences of all that is linked into the binary for GOOS and GOARCH. Most of
 # them demand that they accompany it.
 print_licences() {
@@ -46,14 +58,15 @@ print_licences() {
 [ -z "$(git status --porcelain)" ] || { echo 'commit your changes first'; exit 1; }
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
 version=$(git describe --tags --match 'v*' 2>/dev/null || echo "v0.0.0-$(git log -1 --format=%cd-%h --date=format:%Y%m%d)")
-export SOURCE_DATE_EPOCH VERSION=${version#v} CGO_ENABLED=0 LC_ALL=C MANUAL=dist/manual
+export SOURCE_DATE_EPOCH VERSION=${version#v} CGO_ENABLED=0 LC_ALL=C MANUAL=dist/manual HELP=dist/help
 # Go's own stamp differs from the version in the file names, and is missing in a linked worktree.
 ldflags="-s -w -X $($GO list -m)/cmd/parley/server.version=$version"
 
 rm -rf dist
 mkdir dist
 copy_manual "$MANUAL"
-find "$MANUAL" -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
+generate_help "$HELP"
+find "$MANUAL" "$HELP" -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
 for platform in ${PLATFORMS:-linux/amd64 linux/arm64 darwin/amd64 darwin/arm64}; do
   echo "building $platform"
   export ARCH=${platform#*/}
@@ -68,5 +81,5 @@ for platform in ${PLATFORMS:-linux/amd64 linux/arm64 darwin/amd64 darwin/arm64};
   tar -C dist --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner --mode=u+rw,go=rX -c "$name" | gzip -n > "dist/$name.tar.gz"
   rm -r "dist/$name"
 done
-rm -r "$MANUAL"
+rm -r "$MANUAL" "$HELP"
 cd dist && sha256sum -- * > SHA256SUMS && cat SHA256SUMS

@@ -36,13 +36,13 @@ func TestSharedConfig(t *testing.T) {
 			load(sub)
 		}
 	}
-	load(newRootCmd(&cli.App{}))
+	load(NewCommand(&cli.App{}))
 }
 
 // TestDeployedSettings: the manifest for Kubernetes only
 // has settings that exist. The certificate in its header names all nodes.
 func TestDeployedSettings(t *testing.T) {
-	root := newRootCmd(&cli.App{})
+	root := NewCommand(&cli.App{})
 	manifest, err := os.ReadFile("../../../../deploy/kubernetes.yaml")
 	if err != nil {
 		t.Fatal(err)

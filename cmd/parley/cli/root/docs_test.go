@@ -73,5 +73,5 @@ func TestHelp(t *testing.T) {
 			check(sub)
 		}
 	}
-	check(newRootCmd(&cli.App{}))
+	check(NewCommand(&cli.App{}))
 }

@@ -38,7 +38,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	if slices.Equal(args, []string{"--version"}) {
 		args = []string{"version"}
 	}
-	root := newRootCmd(a)
+	root := NewCommand(a)
 	root.SetArgs(args)
 	root.SetIn(stdin)
 	root.SetOut(stdout)
@@ -70,7 +70,8 @@ Exit status: 0 done, 1 refused or failed, 2 wrong usage, 3 no quorum or no node
 reachable, 4 urgent message not confirmed in time, 5 urgent message sent but nobody
 can be reached, 130 interrupted.`
 
-func newRootCmd(a *cli.App) *cobra.Command {
+// NewCommand returns the command parley with its subcommands.
+func NewCommand(a *cli.App) *cobra.Command {
 	root := &cobra.Command{
 		Use:               "parley",
 		Short:             "Team chat and paging that survive the loss of a machine",
