@@ -71,14 +71,14 @@ func (n *Node) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
 }
 
 func (n *Node) get(ctx context.Context, q parley.Query, forward bool) (parley.Result, error) {
-	switch q := q.(type) {
-	case parley.Status:
+	if q, ok := q.(parley.Status); ok {
 		r, err := n.status(ctx)
 		if q.Activity {
 			r.Activity = n.activity.get()
 		}
 		return r, err
-	case parley.OpenSession: // needs no read index, so it works without a quorum
+	}
+	if spec, _ := parley.QuerySpecOf(q); spec.Consistency == parley.ReadLocal { // needs no read index, so it works without a quorum
 		return n.fsm.Get(q)
 	}
 	err := fair.Suspend(ctx, func() error { return n.awaitQuery(ctx, q, forward) })
@@ -104,10 +104,11 @@ func (n *Node) get(ctx context.Context, q parley.Query, forward bool) (parley.Re
 
 // limiterFor returns the limiter of processor time for an expensive query, or nil for a cheap one.
 func (n *Node) limiterFor(q parley.Query) *fair.CPULimiter {
-	switch q.(type) {
-	case parley.Users, parley.Rooms, parley.Accounts:
+	spec, _ := parley.QuerySpecOf(q)
+	switch spec.Cost {
+	case parley.CostList:
 		return n.lists
-	case parley.ShowRoom, parley.Conversations, parley.GetReport, parley.PreviewReport, parley.ListUrgent:
+	case parley.CostOverview:
 		return n.overviews
 	}
 	return nil

@@ -117,13 +117,12 @@ func (c client) Start(ctx context.Context, r parley.Request, done func(parley.Re
 
 // Get implements [parley.Service].
 func (c client) Get(ctx context.Context, q parley.Query) (parley.Result, error) {
-	switch q.(type) {
-	case parley.Status, parley.OpenSession: // a node answers these without a leader
-	default:
+	spec, _ := parley.QuerySpecOf(q)
+	if spec.Consistency != parley.ReadLocal {
 		c.b.awaitLeaderToRead(ctx)
 	}
 	job := &fair.Job{Acquire: c.acquireSlot, Suspended: c.b.Suspended, Who: c.who}
-	if _, ok := q.(parley.Search); ok {
+	if spec.Cost == parley.CostSearch {
 		job.Acquire = c.acquireTurn
 	}
 	if err := job.Begin(ctx); err != nil {

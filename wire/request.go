@@ -23,30 +23,6 @@ const (
 // numberStale is no query. It precedes a query, or follows a login, that allows a stale answer.
 const numberStale = 255
 
-// queryTable has the zero value of each type of query by its number. The numbers never change.
-var queryTable = map[uint8]parley.Query{
-	1:  parley.Users{},
-	2:  parley.Inbox{},
-	3:  parley.Status{},
-	4:  parley.GetPolicy{},
-	5:  parley.Tokens{},
-	6:  parley.Invites{},
-	7:  parley.OpenSession{},
-	8:  parley.Rooms{},
-	9:  parley.ShowRoom{},
-	10: parley.History{},
-	11: parley.Conversations{},
-	12: parley.Presence{},
-	13: parley.MaySend{},
-	17: parley.GetProfile{},
-	18: parley.Search{},
-	19: parley.GetReport{},
-	20: parley.PreviewReport{},
-	21: parley.ListUrgent{},
-	24: parley.TestDevice{},
-	31: parley.Accounts{},
-}
-
 // appendRequest appends the session numbers, the actor if there is one, and the command.
 func appendRequest(b []byte, r *parley.Request) ([]byte, error) {
 	inSession := r.Session != parley.SessionID{} || r.Seq != 0 || r.Answered != 0
@@ -95,12 +71,11 @@ func (d *fields) request(r *parley.Request) (known bool) {
 }
 
 func appendQuery(b []byte, q parley.Query) ([]byte, error) {
-	for number, zero := range queryTable {
-		if reflect.TypeOf(zero) == reflect.TypeOf(q) {
-			return appendCBOR(append(b, number), q)
-		}
+	spec, ok := parley.QuerySpecOf(q)
+	if !ok {
+		return nil, fmt.Errorf("%w: query %T", ErrUnsupported, q)
 	}
-	return nil, fmt.Errorf("%w: query %T", ErrUnsupported, q)
+	return appendCBOR(append(b, spec.Number), q)
 }
 
 // stale reads numberStale if that is the next byte, and reports whether it was.
@@ -113,7 +88,10 @@ func (d *fields) stale() bool {
 }
 
 // query reads what appendQuery has written. It returns nil for a query of a newer version.
-func (d *fields) query() parley.Query { return readCBOR(d, queryTable[d.byte()]) }
+func (d *fields) query() parley.Query {
+	spec, _ := parley.QuerySpecByNumber(d.byte())
+	return readCBOR(d, spec.Query)
+}
 
 // appendCBOR appends the fields of a command or a query. It never writes what the receiver would
 // find malformed, because the receiver would close the connection, and between two nodes one

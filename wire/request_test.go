@@ -19,7 +19,8 @@ func TestEveryCommandAndQueryHasASample(t *testing.T) {
 		sampled[reflect.TypeOf(s.frame.Query)] = true
 	}
 	for number := range 256 {
-		for _, zero := range []any{specOf(number).Command, queryTable[uint8(number)]} {
+		query, _ := parley.QuerySpecByNumber(uint8(number))
+		for _, zero := range []any{specOf(number).Command, query.Query} {
 			if zero != nil && !sampled[reflect.TypeOf(zero)] {
 				t.Errorf("%T has no sample", zero)
 			}

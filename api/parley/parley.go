@@ -258,7 +258,7 @@ type Ack struct {
 }
 
 // Query reads the state and changes nothing. The types that implement it are in this
-// package.
+// package, and each has a [QuerySpec].
 type Query interface{ query() }
 
 // Users lists the user names that match a pattern, in case-insensitive order.

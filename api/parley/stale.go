@@ -72,10 +72,6 @@ func (s *StaleReads) Record(asOf time.Time) {
 // effect or prepare a command, such as [Presence] and [MaySend], nor to [Status] and [OpenSession], which
 // never need a majority.
 func MayBeStale(q Query) bool {
-	switch q.(type) {
-	case Users, Inbox, Rooms, ShowRoom, History, Search, Conversations,
-		GetProfile, GetPolicy, Tokens, GetReport, ListUrgent:
-		return true
-	}
-	return false
+	spec, _ := QuerySpecOf(q)
+	return spec.Consistency == ReadMayBeStale
 }

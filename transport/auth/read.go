@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"reflect"
 	"runtime/debug"
 	"slices"
 	"sync/atomic"
@@ -33,10 +34,8 @@ func (s *service) Get(ctx context.Context, q parley.Query) (r parley.Result, err
 	if refusal.Code != parley.CodeOK {
 		return refusal, nil
 	}
-	// These queries must also be checked before they run. Other users can observe a presence query
-	// or a test, and the duration of a search reveals something about what it has found.
-	switch q.(type) {
-	case parley.Presence, parley.TestDevice, parley.Search:
+	spec, _ := parley.QuerySpecOf(q)
+	if spec.Observable {
 		if err := s.mayRead(owner, 0); err != nil {
 			return splitError(err)
 		}
@@ -45,20 +44,18 @@ func (s *service) Get(ctx context.Context, q parley.Query) (r parley.Result, err
 	if err != nil {
 		return r, err
 	}
-	switch q.(type) {
-	case parley.GetPolicy, parley.OpenSession:
+	if spec.Access == parley.QueryPublic {
 		return r, nil
 	}
 	if err := s.mayRead(owner, r.Incarnation); err != nil {
 		return splitError(err)
 	}
-	switch q.(type) {
-	case parley.Invites, parley.Accounts:
+	if spec.Access == parley.QueryAdministrator {
 		if err := s.checkRole(); err != nil {
 			return splitError(err)
 		}
 	}
-	if parley.MayBeStale(q) {
+	if spec.Consistency == parley.ReadMayBeStale {
 		s.logStaleRead(ctx, owner)
 	}
 	return r, nil
@@ -76,130 +73,122 @@ func splitError(err error) (parley.Result, error) {
 // setReader overwrites the fields of a query that say who is asking, so that a client that has logged
 // in cannot claim another name, and only root sees hidden rooms.
 func (s *service) setReader(q parley.Query) parley.Query {
-	by := func(name string) string {
-		if s.anonymous() || s.root() {
-			return name
-		}
-		return s.actor.User
+	spec, _ := parley.QuerySpecOf(q)
+	if spec.Reader.Rule == parley.ReaderReplaced && !s.anonymous() && !s.root() {
+		q = withField(q, spec.Reader.Field, s.actor.User)
 	}
+	return s.restrictOptions(q)
+}
+
+// restrictOptions sets those options of single queries that depend on the caller's rights.
+func (s *service) restrictOptions(q parley.Query) parley.Query {
 	switch q := q.(type) {
 	case parley.Rooms:
-		q.By = by(q.By)
 		q.All = s.root()
 		return q
 	case parley.ShowRoom:
-		q.By = by(q.By)
 		q.All = s.root()
 		return q
-	case parley.History:
-		q.By = by(q.By)
-		return q
 	case parley.Search:
-		q.By = by(q.By)
 		q.ExactIn = s.room != ""
 		if s.room != "" && (q.In == "" || name.Same("#"+q.In, s.room)) {
 			q.In = s.room
 		}
 		return q
 	case parley.Presence:
-		q.By = by(q.By)
 		q.Typing = q.Typing && s.permitRoom(q.Conversation, parley.ScopeSend).Code == parley.CodeOK
 		return q
-	case parley.MaySend:
-		q.From = by(q.From)
-		return q
 	case parley.GetReport:
-		q.By, q.SentWith = by(q.By), 0
+		q.SentWith = 0
 		if s.scope == parley.ScopeSend {
 			q.SentWith = parley.TokenID(s.actor.Credential)
 		}
-		return q
-	case parley.PreviewReport:
-		q.By = by(q.By)
 		return q
 	}
 	return q
 }
 
+// fieldOf returns a string field that the query's [parley.QuerySpec] names, or "" if it names none.
+func fieldOf(q parley.Query, field string) string {
+	if field == "" {
+		return ""
+	}
+	return reflect.ValueOf(q).FieldByName(field).String()
+}
+
+// withField returns a copy of a query with a new value in a string field.
+func withField(q parley.Query, field, value string) parley.Query {
+	changed := reflect.New(reflect.TypeOf(q)).Elem()
+	changed.Set(reflect.ValueOf(q))
+	changed.FieldByName(field).SetString(value)
+	return changed.Interface().(parley.Query)
+}
+
 // permitQuery checks the rights for a query that can be decided before it runs, such as the token's
-// scope. If the query reads as a user whom the caller has not logged in as, owner is that user's
-// name, and mayRead must still check that the user is unprotected.
+// scope. It refuses a query that has no [parley.QuerySpec]. If the query reads as a user whom the caller
+// has not logged in as, owner is that user's name, and mayRead must still check that the user is unprotected.
 func (s *service) permitQuery(q parley.Query) (refusal parley.Result, owner string) {
-	if refusal := s.permitReadOnly(q); refusal.Code != parley.CodeOK {
-		return refusal, ""
-	}
-	switch q.(type) {
-	case parley.GetPolicy, parley.OpenSession:
-		return parley.Result{}, ""
-	case parley.Invites, parley.Accounts: // Get checks the role
-		if s.anonymous() {
-			return parley.NeedsAdmin, ""
-		}
-		return s.permitScope(parley.ScopeFull), ""
-	}
-	if s.anonymous() && s.auth.cluster.Policy().Auth == parley.AuthRequired {
+	spec, _ := parley.QuerySpecOf(q)
+	switch {
+	case s.readOnly && spec.Consistency == parley.ReadLinearizable:
+		return needsFullLogin, ""
+	case s.anonymous() && spec.Access == parley.QueryAdministrator:
+		return parley.NeedsAdmin, ""
+	case s.anonymous() && spec.Access != parley.QueryPublic && s.auth.cluster.Policy().Auth == parley.AuthRequired:
 		return parley.NeedsLogin, ""
 	}
-	switch q := q.(type) {
-	case parley.Status:
+	reader, room := fieldOf(q, spec.Reader.Field), fieldOf(q, spec.RoomField)
+	switch spec.Access {
+	case parley.QueryPublic, parley.QueryAnyScope:
 		return parley.Result{}, ""
-	case parley.Users:
-		return s.permitScope(parley.ScopeRead), ""
-	case parley.Rooms:
-		return s.permitScope(parley.ScopeRead), s.claimedName(q.By)
-	case parley.ShowRoom:
-		return s.permitRoom(q.Name, parley.ScopeRead), s.claimedName(q.By)
-	case parley.History:
-		if s.room != "" {
-			return s.permitRoom(q.Of, parley.ScopeRead), ""
-		}
-		return s.permitReading(q.By)
-	case parley.GetProfile: // a profile can hold the secrets of devices, so it needs the full scope
-		if refusal := s.permitScope(parley.ScopeFull); refusal.Code != parley.CodeOK {
-			return refusal, ""
-		}
-		return s.permitReading(q.User)
-	case parley.TestDevice:
-		return s.permitQuery(parley.GetProfile{User: q.User})
-	case parley.Search:
-		return s.permitQuery(parley.History{Of: q.In, By: q.By})
-	case parley.Conversations:
-		return s.permitReading(q.User)
-	case parley.Presence:
-		return s.permitReading(q.By)
-	case parley.MaySend:
+	case parley.QueryAdministrator: // Get checks the role
+		return s.permitScope(spec.Scope), ""
+	case parley.QueryShared:
+		return s.permitRoom(room, spec.Scope), s.claimedName(reader)
+	case parley.QuerySender:
 		if s.root() {
 			return parley.NeedsOwner, ""
 		}
-		return s.permitRoom(q.To, parley.ScopeSend), s.claimedName(q.From)
-	case parley.GetReport:
-		if q.SentWith != 0 {
-			return s.permitRoom(q.Conversation, parley.ScopeSend), ""
-		}
-		return s.permitQuery(parley.History{Of: q.Conversation, By: q.By})
-	case parley.PreviewReport: // it is for those who may page, and tells about members
+		return s.permitRoom(room, spec.Scope), s.claimedName(reader)
+	case parley.QueryPager:
 		if s.anonymous() || s.root() {
 			return parley.UrgentNeedsLogin, ""
 		}
-		return s.permitScope(parley.ScopeFull), ""
-	case parley.ListUrgent:
-		return s.permitReading(q.User)
-	case parley.Inbox:
-		return s.permitReading(q.User)
-	case parley.Tokens:
+		return s.permitScope(spec.Scope), ""
+	case parley.QueryPrivate:
+		return s.permitPrivate(spec, reader, room)
+	case parley.QueryReport:
+		if q.(parley.GetReport).SentWith != 0 {
+			return s.permitRoom(room, parley.ScopeSend), ""
+		}
+		return s.permitPrivate(spec, reader, room)
+	case parley.QueryTokens:
 		switch {
-		case q.Room != "":
-			return s.permitReading(q.User)
+		case q.(parley.Tokens).Room != "":
+			return s.permitReading(reader)
 		case s.root():
 			return parley.Result{}, ""
 		case s.anonymous():
 			return parley.NeedsLogin, ""
-		case !s.isSelf(q.User):
+		case !s.isSelf(reader):
 			return parley.NeedsOwner, ""
 		}
-		return s.permitScope(parley.ScopeFull), ""
+		return s.permitScope(spec.Scope), ""
 	}
 	return parley.Result{Code: parley.CodePermissionDenied, Detail: fmt.Sprintf("no rule allows the query %T", q)}, ""
+}
+
+// permitPrivate is permitQuery for [parley.QueryPrivate].
+func (s *service) permitPrivate(spec parley.QuerySpec, reader, room string) (refusal parley.Result, owner string) {
+	if s.room != "" && spec.RoomField != "" {
+		return s.permitRoom(room, spec.Scope), ""
+	}
+	if spec.Scope != parley.ScopeRead { // permitReading checks only for that scope
+		if refusal := s.permitScope(spec.Scope); refusal.Code != parley.CodeOK {
+			return refusal, ""
+		}
+	}
+	return s.permitReading(reader)
 }
 
 // claimedName returns the name that an anonymous client claims, or "" for any other caller.

@@ -38,18 +38,6 @@ func (auth *Authorizer) loginStale(ctx context.Context, c parley.Credentials) (p
 	return svc, id, err
 }
 
-// permitReadOnly refuses a query that does more than read, if the caller has a read-only ticket.
-func (s *service) permitReadOnly(q parley.Query) parley.Result {
-	switch q.(type) {
-	case parley.Status, parley.OpenSession:
-		return parley.Result{}
-	}
-	if s.readOnly && !parley.MayBeStale(q) {
-		return needsFullLogin
-	}
-	return parley.Result{}
-}
-
 // staleReaders limits the log lines about stale reads to one an hour for each reader.
 type staleReaders struct {
 	lines fair.LogLines
