@@ -67,14 +67,20 @@ func (g *Gateway) begin(ctx context.Context, info *tap.Info) (context.Context, e
 	return context.WithValue(ctx, callKey{}, c), nil
 }
 
+// startTimeLimit records that the request has arrived, and returns a timer that cancels the call after
+// its timeout.
+func (c *call) startTimeLimit() *time.Timer {
+	c.arrived()
+	return time.AfterFunc(c.timeout, func() { c.cancel(errTimeout) })
+}
+
 // unary is the interceptor of all unary calls.
 func (g *Gateway) unary(ctx context.Context, in any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (out any, err error) {
 	c := callOf(ctx)
-	c.arrived()
 	if asksForStale(ctx) && !strings.HasPrefix(c.method, legacyPrefix) {
 		ctx, _ = parley.WithStale(ctx)
 	}
-	limit := time.AfterFunc(c.timeout, func() { c.cancel(errTimeout) })
+	limit := c.startTimeLimit()
 	defer limit.Stop()
 	defer func() {
 		if p := recover(); p != nil {

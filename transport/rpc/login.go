@@ -58,7 +58,12 @@ func (c *callers) login(ctx context.Context, who parley.Credentials) (*caller, e
 	case who.Password == "" && who.Token == "": // a name alone proves nothing
 		return c.anonymous(ctx), nil
 	}
-	return c.get(svc, id.User, func() parley.Service { return svc }, 1), nil
+	return c.loggedIn(svc, id), nil
+}
+
+// loggedIn returns the caller for the results of a login.
+func (c *callers) loggedIn(svc parley.Service, id parley.Identity) *caller {
+	return c.get(svc, id.User, func() parley.Service { return svc }, 1)
 }
 
 // anonymous returns the caller for a client without a login. Each address has its own sessions, so

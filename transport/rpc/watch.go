@@ -92,7 +92,7 @@ type Watcher struct {
 // Watch runs the Watch method of parley.v1 for another gateway, as [Gateway.Invoke] runs the unary
 // ones. It returns once the watch has started, so an idle watch needs no goroutine.
 func (g *Gateway) Watch(ctx context.Context, client Watcher) {
-	ctx, observed := g.observe(ctx, "Watch")
+	ctx, observed := g.observe(ctx, parleyv1.ChatService_Watch_FullMethodName)
 	w := &watch{g: g, ctx: ctx, send: client.Send, eventsBegun: client.EventsBegun}
 	stopLeaderCheck := g.leaveWithoutLeader(ctx)
 	stopDrainCheck := context.AfterFunc(g.draining, func() { callOf(ctx).cancel(errDraining) })

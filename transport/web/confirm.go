@@ -1,15 +1,11 @@
 package web
 
 import (
-	"context"
 	"io"
 	"net/http"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/parley-chat/parley/api/parley"
-	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 )
 
 // confirmPath is followed by the secret of a Confirm button.
@@ -22,16 +18,13 @@ func isConfirmation(r *http.Request) bool {
 // serveConfirm is behind the Confirm button of a notification. It takes only POST, so that a program
 // that merely fetches links, such as for a preview, confirms nothing.
 func (g *Gateway) serveConfirm(w http.ResponseWriter, r *http.Request) {
-	read := func(_ context.Context, in proto.Message) error {
-		in.(*parleyv1.ConfirmByLinkRequest).Secret = r.PathValue("secret")
-		return nil
-	}
 	answer := func(text string) {
 		g.limitWrite(w)
 		io.WriteString(w, text+"\n") //nolint:errcheck // the client has gone
 	}
-	err := g.cfg.Calls.Invoke(r.Context(), "ConfirmByLink", read, func(proto.Message) { answer("confirmed") })
+	err := g.cfg.Calls.ConfirmByLink(r.Context(), parley.Secret(r.PathValue("secret")))
 	if err == nil {
+		answer("confirmed")
 		return
 	}
 	refusal := toError(err)

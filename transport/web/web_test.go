@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -52,7 +53,8 @@ type world struct {
 	client  *http.Client
 	metrics *prometheus.Registry
 	memory  *fair.Semaphore
-	stop    func() // drains the gateway and waits for it
+	logins  atomic.Int32 // the finished logins of both gateways
+	stop    func()       // drains the gateway and waits for it
 }
 
 func newWorld(t *testing.T, cfg Config) *world { return newSecure(t, cfg, nil) }
@@ -74,8 +76,11 @@ func newSecure(t *testing.T, cfg Config, server *tls.Config) *world {
 		ln = tls.NewListener(ln, server)
 	}
 	w.auth = auth.New(auth.Config{Cluster: w.fake})
-	cfg.Login = w.auth.Login
-	calls := rpc.New(rpc.Config{Service: w.auth.Anonymous, NodeID: "n1", Login: w.auth.Login, CommandTimeout: patience, Memory: w.memory, Metrics: w.metrics})
+	cfg.Login = func(ctx context.Context, who parley.Credentials) (parley.Service, parley.Identity, error) {
+		defer w.logins.Add(1)
+		return w.auth.Login(ctx, who)
+	}
+	calls := rpc.New(rpc.Config{Service: w.auth.Anonymous, NodeID: "n1", Login: cfg.Login, CommandTimeout: patience, Memory: w.memory, Metrics: w.metrics})
 	cfg.Calls, cfg.Cluster, cfg.Memory = calls, w.fake, w.memory
 	cfg.Nodes = func() []string { return []string{"n1.example.org:3000", "n2.example.org:3000"} }
 	gateway := New(cfg)

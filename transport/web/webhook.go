@@ -17,10 +17,7 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/parley-chat/parley/api/parley"
-	parleyv1 "github.com/parley-chat/parley/api/parley/v1"
 	"github.com/parley-chat/parley/internal/progress"
 	"github.com/parley-chat/parley/transport/rpc"
 	"github.com/parley-chat/parley/transport/web/internal/post"
@@ -215,7 +212,7 @@ func (p *postRequest) send(to, kind, re string) (id string, err error) {
 	if p.post.Text == "" {
 		return "", refusal(parley.CodeBadText, parley.ReasonEmptyPost, "the message has no text, title, field or image")
 	}
-	attributes := p.attributes(re)
+	attributes := p.attributes(kind, re)
 	attributes[parley.AttrAlert] = p.post.Alert
 	attributes[parley.AttrAlerts] = parley.FormatAlerts(p.post.Alerts)
 	if p.post.Urgent && kind != parley.KindEdit {
@@ -230,24 +227,23 @@ func (p *postRequest) send(to, kind, re string) (id string, err error) {
 		// senders repeat a text on purpose.
 		attributes[parley.AttrKey] = hex.EncodeToString(p.sum[:8])
 	}
-	request := &parleyv1.SendRequest{To: to, Body: p.post.Text, Kind: kind, Attributes: attributes}
 	if p.post.Whole != "" && kind != parley.KindEdit {
 		// The alert must not wait long for its full text, and is sent without it if the upload fails.
 		attributes[parley.AttrFile], _ = p.upload("message.txt", strings.NewReader(p.post.Whole), p.g.cfg.RequestTimeout/2)
 	}
-	id, err = p.invoke(request)
+	id, err = p.sendMessage(to, p.post.Text, attributes)
 	class := toError(err).Class
 	fileRefused := class == parley.CodeUploadAgain.Name() || class == parley.CodeMailboxFull.Name()
 	if attributes[parley.AttrFile] != "" && fileRefused {
 		delete(attributes, parley.AttrFile)
-		return p.invoke(request)
+		return p.sendMessage(to, p.post.Text, attributes)
 	}
 	return id, err
 }
 
 // attributes returns the attributes that all messages of a post have. re is as for send.
-func (p *postRequest) attributes(re string) map[string]string {
-	attributes := map[string]string{parley.AttrName: cmp.Or(p.post.Name, p.id.Label, "bot")}
+func (p *postRequest) attributes(kind, re string) map[string]string {
+	attributes := map[string]string{parley.AttrKind: kind, parley.AttrName: cmp.Or(p.post.Name, p.id.Label, "bot")}
 	if _, err := parley.ParseMessageID(re); err == nil { // with an invalid ID, it is sent as an ordinary message
 		attributes[parley.AttrRe] = re
 	}
@@ -279,16 +275,16 @@ func (p *postRequest) sendWithFiles(to string) (id string, err error) {
 
 // sendFile sends a text with the upload that has the ID file. Either can be empty. re is as for send.
 func (p *postRequest) sendFile(to, re, text, file string) error {
-	attributes := p.attributes(re)
+	attributes := p.attributes(parley.KindNotice, re)
 	attributes[parley.AttrFile] = file
-	_, err := p.invoke(&parleyv1.SendRequest{To: to, Body: text, Kind: parley.KindNotice, Attributes: attributes})
+	_, err := p.sendMessage(to, text, attributes)
 	return err
 }
 
 // context returns the context for the calls of a post. Some senders disconnect without waiting for the
 // response, and that must not cancel the message.
 func (p *postRequest) context() context.Context {
-	return withAuthorization(context.WithoutCancel(p.r.Context()), []string{"Bearer " + p.token})
+	return context.WithoutCancel(p.r.Context())
 }
 
 // upload stores a file, and returns its ID. It gives up after timeout, even with progress.
@@ -302,17 +298,15 @@ func (p *postRequest) upload(name string, content io.Reader, timeout time.Durati
 	return f.ID.String(), nil
 }
 
-// invoke calls Send, and passes on the warning of a message that could not page.
-func (p *postRequest) invoke(request *parleyv1.SendRequest) (id string, err error) {
-	err = p.g.cfg.Calls.Invoke(p.context(), "Send", func(_ context.Context, in proto.Message) error {
-		proto.Merge(in, request)
-		return nil
-	}, func(out proto.Message) {
-		response := out.(*parleyv1.SendResponse)
-		id = response.GetMessageId()
-		p.warn(response.GetWarning())
-	})
-	return id, err
+// sendMessage sends one message and returns its ID. It passes on the warning of a message that could not page.
+func (p *postRequest) sendMessage(to, text string, attributes map[string]string) (id string, err error) {
+	message := parley.Send{To: to, Body: text, Attributes: parley.MakeAttributes(attributes)}
+	r, err := p.g.cfg.Calls.Send(p.context(), p.svc, p.id, message)
+	if err != nil {
+		return "", err
+	}
+	p.warn(r.Warning)
+	return r.Message.String(), nil
 }
 
 // warn puts the first warning that is not empty into the response.

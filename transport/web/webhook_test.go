@@ -1,18 +1,22 @@
 package web
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"compress/gzip"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/wait"
 )
 
 // newRoom returns a world in which ann has the room #ops, a webhook for it, and a token of her own.
@@ -315,5 +319,40 @@ func TestAnEditThatAddsAlertsHasWhatClientsShow(t *testing.T) {
 		if edit.Get(key) != want {
 			t.Errorf("want %s=%s in %q", key, want, edit)
 		}
+	}
+}
+
+func TestHookLogsInOnce(t *testing.T) {
+	t.Parallel()
+	w, hook, _ := newRoom(t)
+	w.logins.Store(0)
+	w.post(hook, `{"text":"hello"}`)
+	if n := w.logins.Load(); n != 1 {
+		t.Errorf("a post logged in %d times", n)
+	}
+}
+
+// A post logs in before its body arrives, which can take long.
+func TestHookRevokedDuringAPostIsRefused(t *testing.T) {
+	t.Parallel()
+	w, hook, _ := newRoom(t)
+	w.logins.Store(0)
+	nc, err := net.Dial("tcp", w.addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nc.Close()
+	const body = `{"text":"too late"}`
+	fmt.Fprintf(nc, "POST /hooks/%s HTTP/1.1\r\nHost: %s\r\nContent-Length: %d\r\n\r\n", hook, w.addr, len(body))
+	wait.Until(t, "the login", func() bool { return w.logins.Load() == 1 })
+	w.call("RevokeToken", `{"user":"ann"}`, 200, "", "Authorization", basic("correct horse"))
+	fmt.Fprint(nc, body)
+	response, err := http.ReadResponse(bufio.NewReader(nc), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusUnauthorized {
+		t.Errorf("got status %s, want 401", response.Status)
 	}
 }
