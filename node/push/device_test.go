@@ -187,7 +187,7 @@ func TestTestsAreLimited(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.addURL("Cy", "cy")
 		requests := w.answerWith(http.StatusOK)
-		for range testBurst {
+		for range testRate.Burst {
 			w.testPhone("Cy")
 		}
 		w.addURL("Cy", "another") // a new device brings no new tokens
@@ -200,9 +200,9 @@ func TestTestsAreLimited(t *testing.T) {
 		if r := w.testPhone("Ann"); r.Reason != parley.ReasonNoSuchDevice {
 			w.Errorf("no device: %+v", r)
 		}
-		time.Sleep(testEvery)
+		time.Sleep(testRate.Every)
 		w.policy("push.test", true)
-		if r := w.testPhone("Cy"); r.Reason != parley.ReasonPushHostNotAllowed || requests.Load() != testBurst {
+		if r := w.testPhone("Cy"); r.Reason != parley.ReasonPushHostNotAllowed || requests.Load() != testRate.Burst {
 			w.Errorf("%d requests; a host that is no longer allowed: %+v", requests.Load(), r)
 		}
 		w.policy("other.test", true)

@@ -9,18 +9,19 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/fair"
 )
 
 const (
 	// testTimeout is below the default command timeout, so that the user learns why a test has failed.
 	testTimeout = 4 * time.Second
 
-	// The token bucket for the tests of one user.
-	testBurst = 10
-	testEvery = 30 * time.Second
 	// maxTesters is how many users may have tested a device recently. It bounds the limiter's memory.
 	maxTesters = 10_000
 )
+
+// testRate limits the tests of one user.
+var testRate = fair.Rate{Burst: 10, Every: 30 * time.Second}
 
 // Test answers a [parley.TestDevice] query on the leader. store is as for [Sender.Run].
 func (s *Sender) Test(ctx context.Context, q parley.TestDevice, store func(fsm.NotificationProgress) error) (parley.Result, error) {
@@ -31,7 +32,7 @@ func (s *Sender) Test(ctx context.Context, q parley.TestDevice, store func(fsm.N
 	if wait := s.tests.take(d.User, time.Now()); wait > 0 {
 		return parley.Result{Code: parley.CodeBadRequest, Reason: parley.ReasonTestRateLimit, Detail: fmt.Sprintf(
 			"limit of %d tests reached, and then one each %v: try again in %v",
-			testBurst, testEvery, max(wait.Round(time.Second), time.Second))}, nil
+			testRate.Burst, testRate.Every, max(wait.Round(time.Second), time.Second))}, nil
 	}
 	device, _ := parley.ParseDevice(d.Value)
 	test := &Notification{Title: "Test", Body: "This device gets the notifications of Parley.", Renotify: true}
@@ -54,29 +55,23 @@ func (s *Sender) Test(ctx context.Context, q parley.TestDevice, store func(fsm.N
 
 // testLimiter has a token bucket for each user who has tested a device recently.
 type testLimiter struct {
-	mu     sync.Mutex
-	fullAt map[string]time.Time // when each user's bucket will be full again
+	mu      sync.Mutex
+	buckets map[string]*fair.TokenBucket
 }
 
 // take takes a token from a user's bucket. If there is none, it returns the time until the next.
 func (l *testLimiter) take(user string, now time.Time) (wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.fullAt == nil {
-		l.fullAt = make(map[string]time.Time)
+	if l.buckets == nil {
+		l.buckets = make(map[string]*fair.TokenBucket)
 	}
-	maps.DeleteFunc(l.fullAt, func(_ string, full time.Time) bool { return full.Before(now) })
-	full, known := l.fullAt[user]
-	if !known {
-		if len(l.fullAt) >= maxTesters {
-			return testEvery
+	maps.DeleteFunc(l.buckets, func(_ string, b *fair.TokenBucket) bool { return b.Tokens(now, testRate) == testRate.Burst })
+	if l.buckets[user] == nil {
+		if len(l.buckets) >= maxTesters {
+			return testRate.Every
 		}
-		full = now
+		l.buckets[user] = new(fair.TokenBucket)
 	}
-	full = full.Add(testEvery)
-	if wait = full.Sub(now) - testBurst*testEvery; wait > 0 {
-		return wait
-	}
-	l.fullAt[user] = full
-	return 0
+	return l.buckets[user].Take(now, testRate)
 }

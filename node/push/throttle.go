@@ -7,12 +7,14 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/fair"
 )
 
+// ntfyRate is the rate limit that ntfy has by default for each address.
+var ntfyRate = fair.Rate{Burst: 60, Every: limitEvery}
+
 const (
-	// The token bucket that ntfy has by default for each address.
-	limitBurst = 60
-	limitEvery = 5 * time.Second
+	limitEvery = 5 * time.Second // how often ntfy's bucket gains a token
 	// urgentReserve is how many of its tokens only the first notifications of urgent messages may take.
 	urgentReserve = 30
 
@@ -35,7 +37,7 @@ const (
 // to have a limit, only first notifications of urgent messages may empty it.
 type throttle struct {
 	mu     sync.Mutex
-	fullAt time.Time // when the token bucket will be full again
+	bucket fair.TokenBucket
 
 	isNtfy  bool      // it has answered as ntfy does
 	exempt  bool      // ntfy has said that its limit does not apply to this node
@@ -95,7 +97,7 @@ func (th *throttle) allows(now time.Time, inFlight int, firstUrgent bool) bool {
 	if now.Before(th.pausedUntil) || th.window > 0 && inFlight >= th.window {
 		return false
 	}
-	aboveReserve := !th.fullAt.After(now.Add((limitBurst - urgentReserve - 1) * limitEvery))
+	aboveReserve := th.bucket.Tokens(now, ntfyRate) > urgentReserve
 	return firstUrgent || aboveReserve || !th.isLimited(now)
 }
 
@@ -118,10 +120,9 @@ func (th *throttle) charge(now time.Time, user string) {
 		maps.DeleteFunc(th.probes, func(_ string, at time.Time) bool { return now.Sub(at) >= notifyInterval })
 		th.probes[user] = now
 	}
-	if th.fullAt.Before(now) {
-		th.fullAt = now
+	if th.bucket.Take(now, ntfyRate) > 0 {
+		th.bucket.Drain(now, ntfyRate)
 	}
-	th.fullAt = now.Add(min(th.fullAt.Sub(now)+limitEvery, limitBurst*limitEvery))
 }
 
 // refund returns the token of a request that the service has not counted. Otherwise the retries for a
@@ -129,7 +130,7 @@ func (th *throttle) charge(now time.Time, user string) {
 func (th *throttle) refund() {
 	th.mu.Lock()
 	defer th.mu.Unlock()
-	th.fullAt = th.fullAt.Add(-limitEvery)
+	th.bucket.Adjust(-1, ntfyRate)
 }
 
 // observe learns from the answer for a device; failing says that this was known to fail before. It reports
@@ -142,7 +143,7 @@ func (th *throttle) observe(now time.Time, d parley.Device, failing bool, a answ
 		th.pausedUntil = now.Add(pauseFor)
 		th.window = 1
 		if !failing { // otherwise the limit may be that of the device alone
-			th.fullAt = now.Add(limitBurst * limitEvery)
+			th.bucket.Drain(now, ntfyRate)
 		}
 		if !d.IsBrowser() { // their services limit each subscription, and far above ntfy's rate
 			th.limitedUntil = now.Add(parley.UrgentFor)

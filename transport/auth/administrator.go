@@ -23,7 +23,7 @@ func (s *service) admitAdministrator(ctx context.Context) (parley.Result, error)
 	case !s.auth.limiter.administer(s.key):
 		return parley.Result{}, parley.Errorf(parley.CodeOverloaded,
 			"too many commands of this administrator: limit %d, and then one each %v",
-			administerBurst, administerEvery).WithReason(parley.ReasonAdminRateLimit)
+			administerRate.Burst, administerRate.Every).WithReason(parley.ReasonAdminRateLimit)
 	}
 	return parley.Result{}, nil
 }

@@ -136,7 +136,7 @@ func TestAdministratorsAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newResetStage(t)
 		enable := parley.EnableBrowserPush{}
-		for range administerBurst - 1 { // the reset link was the first command
+		for range administerRate.Burst - 1 { // the reset link was the first command
 			s.must(s.as["ann"], enable)
 		}
 		if got := s.reasonOf(s.as["ful"], parley.Request{Command: enable}); got != parley.ReasonAdminRateLimit {

@@ -529,7 +529,7 @@ func TestNewUsers(t *testing.T) {
 			return r
 		}
 		here, there := g.Anonymous("2001:db8::/64"), g.Anonymous("2001:db8:0:1::/64")
-		for range newUserBurst {
+		for range newUserRate.Burst {
 			if r := create(here); r.Code != parley.CodeOK {
 				t.Fatalf("user %d: %+v", n, r)
 			}
@@ -547,9 +547,9 @@ func TestNewUsers(t *testing.T) {
 				t.Errorf("%s: %+v", name, r)
 			}
 		}
-		time.Sleep(newUserEvery)
+		time.Sleep(newUserRate.Every)
 		if r := create(here); r.Code != parley.CodeOK {
-			t.Errorf("after %v: %+v", newUserEvery, r)
+			t.Errorf("after %v: %+v", newUserRate.Every, r)
 		}
 	})
 }
@@ -565,7 +565,7 @@ func TestManySessions(t *testing.T) {
 			return parley.CodeOf(err)
 		}
 		here := g.Anonymous("192.0.2.1")
-		for n := range newSessionBurst {
+		for n := range newSessionRate.Burst {
 			if code := open(here); code != parley.CodeOK {
 				t.Fatalf("session %d: %v", n, code)
 			}
@@ -576,9 +576,9 @@ func TestManySessions(t *testing.T) {
 		if code := open(g.Anonymous("192.0.2.2")); code != parley.CodeOK {
 			t.Errorf("another address: %v", code)
 		}
-		time.Sleep(newSessionEvery)
+		time.Sleep(newSessionRate.Every)
 		if code := open(here); code != parley.CodeOK {
-			t.Errorf("after %v: %v", newSessionEvery, code)
+			t.Errorf("after %v: %v", newSessionRate.Every, code)
 		}
 	})
 }

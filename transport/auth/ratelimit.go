@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/internal/name"
 	"github.com/parley-chat/parley/internal/pause"
 )
@@ -42,39 +43,37 @@ type rateLimiter struct {
 // are relative to rateLimiter.began, because a time.Time contains a pointer. Without pointers, the
 // garbage collector skips the table, and untouched parts of it use no memory.
 type counters struct {
-	failed   int           // failed logins; reset after rateLimiter.forget without one
-	last     time.Duration // time of the last failure
-	pending  int           // slots held
-	users    tokenBucket   // new users of the address
-	sessions tokenBucket   // new sessions of the address or user
-	commands tokenBucket   // commands of the user as an administrator
-	sso      tokenBucket   // steps of single sign-on from the address
+	failed   int              // failed logins; reset after rateLimiter.forget without one
+	last     time.Duration    // time of the last failure
+	pending  int              // slots held
+	users    fair.TokenBucket // new users of the address
+	sessions fair.TokenBucket // new sessions of the address or user
+	commands fair.TokenBucket // commands of the user as an administrator
+	sso      fair.TokenBucket // steps of single sign-on from the address
 }
 
 const (
 	tableSize    = 1 << 14
 	freeFailures = 3 // failures without a delay
 	firstDelay   = 100 * time.Millisecond
+)
 
-	// The token bucket for new users: an address can create newUserBurst users at once, and then
-	// one every newUserEvery. The burst allows two runs of 'parley bench --users 10000'. Without
+var (
+	// The token bucket for new users: an address can create many users at once, and then
+	// ten a second. The burst allows two runs of 'parley bench --users 10000'. Without
 	// a rate limit, one attacker could fill the cluster's user table in seconds.
-	newUserBurst = 20_000
-	newUserEvery = 100 * time.Millisecond
+	newUserRate = fair.Rate{Burst: 20_000, Every: 100 * time.Millisecond}
 
 	// The token bucket for new sessions of an address or a user. Without a rate limit, one attacker
 	// could evict the sessions of all other anonymous clients in seconds.
-	newSessionBurst = 20_000
-	newSessionEvery = 10 * time.Millisecond
+	newSessionRate = fair.Rate{Burst: 20_000, Every: 10 * time.Millisecond}
 
 	// The token bucket for the commands of an administrator, each of which writes a line to the log.
-	administerBurst = 500
-	administerEvery = time.Second
+	administerRate = fair.Rate{Burst: 500, Every: time.Second}
 
 	// The token bucket for the steps of single sign-on from an address, which make the node ask the provider.
 	// A login has three steps, and a whole office can share one address.
-	ssoLoginBurst = 600
-	ssoLoginEvery = 200 * time.Millisecond
+	ssoLoginRate = fair.Rate{Burst: 600, Every: 200 * time.Millisecond}
 )
 
 func newRateLimiter(cfg Config) *rateLimiter {
@@ -154,28 +153,13 @@ func (l *rateLimiter) take(keys loginKeys, suspect bool, n int) {
 	l.counts[keys.address].pending += n
 }
 
-// tokenBucket is a token bucket rate limit that stores only the time at which the bucket will be
-// full again (the generic cell rate algorithm). The zero value is a full bucket.
-type tokenBucket struct{ full time.Duration }
-
-// take takes a token from a bucket that holds up to burst tokens and gains one per interval every.
-// If the bucket is empty, it returns the time until the next token.
-func (a *tokenBucket) take(now time.Duration, burst int, every time.Duration) (wait time.Duration) {
-	next := max(a.full, now) + every
-	if wait = next - now - time.Duration(burst)*every; wait > 0 {
-		return wait
-	}
-	a.full = next
-	return 0
-}
-
 // newUser charges a new user to an address. If that exceeds the rate limit, it returns how long
 // the address must wait.
 func (l *rateLimiter) newUser(address string) (wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	keys := l.keys(parley.Credentials{Address: address})
-	return l.counts[keys.address].users.take(l.now(), newUserBurst, newUserEvery)
+	return l.counts[keys.address].users.Take(time.Now(), newUserRate)
 }
 
 // newSession charges a new session to an address, and to the user if there is one. It reports
@@ -184,8 +168,8 @@ func (l *rateLimiter) newSession(user, address string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	keys := l.keys(parley.Credentials{User: user, Address: address})
-	return l.counts[keys.address].sessions.take(l.now(), newSessionBurst, newSessionEvery) == 0 &&
-		(user == "" || l.counts[keys.user].sessions.take(l.now(), newSessionBurst, newSessionEvery) == 0)
+	return l.counts[keys.address].sessions.Take(time.Now(), newSessionRate) == 0 &&
+		(user == "" || l.counts[keys.user].sessions.Take(time.Now(), newSessionRate) == 0)
 }
 
 // administer charges a command to an administrator. It reports whether that is within the rate limit.
@@ -193,7 +177,7 @@ func (l *rateLimiter) administer(user string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	keys := l.keys(parley.Credentials{User: user})
-	return l.counts[keys.user].commands.take(l.now(), administerBurst, administerEvery) == 0
+	return l.counts[keys.user].commands.Take(time.Now(), administerRate) == 0
 }
 
 // ssoLogin charges a step of single sign-on to an address. It reports whether that is within the rate limit.
@@ -201,7 +185,7 @@ func (l *rateLimiter) ssoLogin(address string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	keys := l.keys(parley.Credentials{Address: address})
-	return l.counts[keys.address].sso.take(l.now(), ssoLoginBurst, ssoLoginEvery) == 0
+	return l.counts[keys.address].sso.Take(time.Now(), ssoLoginRate) == 0
 }
 
 // hasFailures reports whether logins of this user from this address have failed often enough to be

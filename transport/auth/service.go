@@ -234,7 +234,7 @@ func (s *service) limitNewSessions(id parley.SessionID) error {
 	}
 	if !s.auth.cluster.HasSession(id) && !s.auth.limiter.newSession(user, s.address) {
 		return parley.Errorf(parley.CodeOverloaded, "too many new sessions from %s: limit %d, and then one each %v",
-			describeAddress(s.address), newSessionBurst, newSessionEvery).WithReason(parley.ReasonSessionRateLimit)
+			describeAddress(s.address), newSessionRate.Burst, newSessionRate.Every).WithReason(parley.ReasonSessionRateLimit)
 	}
 	s.session.Store(&id)
 	return nil
@@ -329,7 +329,7 @@ func (s *service) limitCreation() parley.Result {
 	}
 	return parley.Result{Code: parley.CodeTooManyUsers, Reason: parley.ReasonCreationRateLimit,
 		Detail: fmt.Sprintf("%s has created %d users and rooms, and can create one more each %v: try again in %v",
-			describeAddress(s.address), newUserBurst, newUserEvery, max(wait.Round(time.Second), time.Second))}
+			describeAddress(s.address), newUserRate.Burst, newUserRate.Every, max(wait.Round(time.Second), time.Second))}
 }
 
 // createUser replaces the password and the invitation code of a new user by their hashes. It hashes

@@ -168,7 +168,7 @@ func (c *SSOLogins) limit(address string) error {
 		return nil
 	}
 	return parley.Errorf(parley.CodeOverloaded, "too many SSO logins from %s: limit %d calls, and then one each %v",
-		describeAddress(address), ssoLoginBurst, ssoLoginEvery).WithReason(parley.ReasonLoginRateLimit)
+		describeAddress(address), ssoLoginRate.Burst, ssoLoginRate.Every).WithReason(parley.ReasonLoginRateLimit)
 }
 
 // refuse logs an error of package openid, and returns what an anonymous client may learn of it.

@@ -56,7 +56,7 @@ func (c *conn) joinedRoom(name string) *room {
 }
 
 func (c *conn) joinRoom(name string) {
-	c.rateLimit.charge(1) // one JOIN can name many rooms
+	c.rateLimit.Adjust(1, commandRate) // one JOIN can name many rooms
 	if r := c.joinedRoom(name); r != nil {
 		c.repeatJoin(r)
 		return

@@ -62,8 +62,8 @@ type conn struct {
 	needsSharedWarning atomic.Bool // the client has not yet been warned that another client uses its nick
 
 	login     atomic.Pointer[login]
-	refusals  fair.Refusals // slows down a client that keeps trying forbidden things
-	rateLimit tokenBucket   // limits the rate of commands
+	refusals  fair.Refusals    // slows down a client that keeps trying forbidden things
+	rateLimit fair.TokenBucket // limits the rate of commands
 
 	response   response
 	multiline  multiline
@@ -228,7 +228,7 @@ func (c *conn) handle(text string) error {
 	if text == "" {
 		return nil
 	}
-	delay := max(c.rateLimit.reserve(commandBurst, commandRate), c.refusals.Delay())
+	delay := max(c.rateLimit.Reserve(time.Now(), commandRate), c.refusals.Delay())
 	if !pause.For(c.ctx, delay) {
 		return context.Cause(c.ctx)
 	}
@@ -236,7 +236,7 @@ func (c *conn) handle(text string) error {
 		return context.Cause(c.ctx)
 	}
 	c.mail.awaitHeld() // a reply must not contradict lines that come after it
-	c.rateLimit.charge(len(text) / bytesPerToken)
+	c.rateLimit.Adjust(len(text)/bytesPerToken, commandRate)
 	m, err := parse(text)
 	if c.has(capLabels) {
 		_, c.response.label = m.GetTag("label")
@@ -253,7 +253,7 @@ func (c *conn) handle(text string) error {
 		c.reply(c.numeric(errUnknownCommand, "*", "this is no IRC command: "+err.Error()))
 	default:
 		if isExpensive(&m) {
-			c.rateLimit.charge(expensiveCost)
+			c.rateLimit.Adjust(expensiveCost, commandRate)
 		}
 		return c.run(&m)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/transport"
 )
 
@@ -45,10 +46,10 @@ type mailWatcher struct {
 	pinged       progress                    // what the unanswered PING covers; zero if there is none
 	acked        progress                    // what has been acknowledged to the cluster
 	timer        *time.Timer                 // sends the next PING; nil if none is scheduled
-	pingLimit    tokenBucket                 // rate limit for PINGs
+	pingLimit    fair.TokenBucket            // rate limit for PINGs
 	acking       bool                        // the PONG has arrived, and the acknowledgement is in flight
 	marks        map[string]parley.Mark      // by conversation key: the read markers that markLater has yet to store
-	markLimit    tokenBucket                 // rate limit for storing them
+	markLimit    fair.TokenBucket            // rate limit for storing them
 	alarm        urgentAlarm
 	ended        bool
 	acks         sync.WaitGroup
@@ -66,10 +67,10 @@ const (
 	// acknowledgement is a Raft command, so a node aims for at most ackRate of them per second.
 	ackDelay = 200 * time.Millisecond
 	ackRate  = 200
-	// pingBurst and pingRate (per second) configure a token bucket for PINGs: after a burst, one
-	// every 5 s. Some clients count PONGs against their own rate limit for sending.
-	pingBurst, pingRate = 4, 0.2
 )
+
+// pingRate limits PINGs, because some clients count PONGs against their own rate limit for sending.
+var pingRate = fair.Rate{Burst: 4, Every: 5 * time.Second}
 
 // start starts the watch, and waits until it has begun or failed. begun is called as soon as no later
 // change can be missed, and before anything is delivered.
@@ -253,7 +254,7 @@ func (m *mailWatcher) schedulePing() {
 	}
 	spread := time.Duration(m.c.g.open.Load()) * time.Second / ackRate
 	spread += rand.N(spread/2 + 1) // jitter, because the members of a room get a message at the same time
-	delay := max(ackDelay, spread, m.pingLimit.reserve(pingBurst, pingRate))
+	delay := max(ackDelay, spread, m.pingLimit.Reserve(time.Now(), pingRate))
 	m.timer = time.AfterFunc(delay, m.ping)
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/ergochat/irc-go/ircmsg"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/fair"
 )
 
 // The cluster stores a read marker as a message ID, but IRC clients use a timestamp. Usually that is
@@ -62,10 +63,10 @@ func (c *conn) isFromPerson(send parley.Send) bool {
 	return !c.hasToken && !strings.Contains(c.userModes, "B") && send.Attributes.Kind() != parley.KindNotice
 }
 
-// markBurst and markRate (per second) configure a token bucket for the read markers that follow a
+// markRate configures the token bucket for the read markers that follow a
 // client's messages, so that a fast writer does not double the number of Raft commands. The longest
 // delay, 5 s, is half the time after which an unread message notifies.
-const markBurst, markRate = 1, 0.2
+var markRate = fair.Rate{Burst: 1, Every: 5 * time.Second}
 
 // markLater moves the user's read marker to a message that the user has just written, because most
 // IRC clients do not know MARKREAD. It does not wait for the cluster.
@@ -74,7 +75,7 @@ func (m *mailWatcher) markLater(conversation string, id parley.MessageID) {
 	defer m.mu.Unlock()
 	if m.marks == nil {
 		m.marks = make(map[string]parley.Mark)
-		delay := m.markLimit.reserve(markBurst, markRate)
+		delay := m.markLimit.Reserve(time.Now(), markRate)
 		m.acks.Go(func() { m.storeMarks(delay) })
 	}
 	m.marks[fold(conversation)] = parley.Mark{User: m.c.nick, Conversation: conversation, UpTo: id}

@@ -4,13 +4,16 @@ import (
 	"time"
 
 	"github.com/ergochat/irc-go/ircmsg"
+
+	"github.com/parley-chat/parley/internal/fair"
 )
 
 // Each connection has a rate limit for its commands (flood protection). It is a token bucket that
 // people never exhaust. A client that does is slowed down, not disconnected.
+var commandRate = fair.Rate{Burst: 100, Every: 50 * time.Millisecond}
+
+// An ordinary command takes one token.
 const (
-	commandBurst  = 100         // size of the bucket; an ordinary command takes one token
-	commandRate   = 20          // tokens added per second
 	expensiveCost = 4           // extra tokens for a command for which isExpensive is true
 	bytesPerToken = 2 * maxBody // a long message takes extra tokens, because readers get many lines
 )
@@ -25,26 +28,3 @@ func isExpensive(m *ircmsg.Message) bool {
 	}
 	return false
 }
-
-// tokenBucket is a token bucket rate limiter that can go into debt. The zero value is a full bucket.
-type tokenBucket struct {
-	tokens   float64   // negative while in debt
-	refilled time.Time // when tokens was last brought up to date
-}
-
-// reserve takes one token, and returns how long the caller must wait before it acts. The bucket
-// holds at most burst tokens, and gains rate tokens per second.
-func (b *tokenBucket) reserve(burst, rate float64) time.Duration {
-	now := time.Now()
-	if b.refilled.IsZero() {
-		b.tokens = burst
-	} else {
-		b.tokens = min(b.tokens+now.Sub(b.refilled).Seconds()*rate, burst)
-	}
-	b.refilled = now
-	b.tokens--
-	return time.Duration(max(-b.tokens, 0) * float64(time.Second) / rate)
-}
-
-// charge takes n more tokens without waiting. The next reserve pays off any debt.
-func (b *tokenBucket) charge(n int) { b.tokens -= float64(n) }

@@ -249,7 +249,7 @@ func (c *conn) onlineName(nick string) string {
 	if !canBeNick(nick) {
 		return ""
 	}
-	c.rateLimit.charge(1) // the query goes to all nodes
+	c.rateLimit.Adjust(1, commandRate) // the query goes to all nodes
 	r, err := c.get(parley.Presence{Conversation: nick, By: c.nick})
 	i := slices.IndexFunc(r.Names, func(name string) bool { return fold(name) == fold(nick) })
 	if err == nil && i >= 0 {
