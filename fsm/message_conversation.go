@@ -3,11 +3,11 @@ package fsm
 import (
 	"cmp"
 	"slices"
-	"unicode/utf8"
 
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/strutil"
 )
 
 // mailboxOf returns the mailbox in which a user reads a conversation: the room, or the user's DM
@@ -193,11 +193,7 @@ func excerpt(text string) string {
 	if len(text) <= maxExcerpt {
 		return text
 	}
-	end := maxExcerpt
-	for !utf8.RuneStart(text[end]) {
-		end--
-	}
-	return text[:end] + "…"
+	return strutil.Truncate(text, maxExcerpt) + "…"
 }
 
 // Audience returns a key that identifies a conversation, and is the same for all participants. It

@@ -5,9 +5,9 @@ import (
 	"hash/fnv"
 	"slices"
 	"time"
-	"unicode/utf8"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/strutil"
 )
 
 // A webhook is a token that belongs to a room and sends under the room's name. It is stored in a
@@ -170,16 +170,5 @@ func (send *sendCmd) hashKey() uint64 {
 // cuts the end of a text that would become too long.
 func (st *state) prependLine(send *sendCmd, line string) {
 	limit := max(int(st.limits.BodyBytes), len(send.body())) // a text that was too long is still refused
-	send.setBody(truncate(line+"\n"+send.body(), limit))
-}
-
-// truncate returns at most the first n bytes of a text, without splitting a character.
-func truncate(text string, n int) string {
-	if len(text) <= n {
-		return text
-	}
-	for n > 0 && !utf8.RuneStart(text[n]) {
-		n--
-	}
-	return text[:n]
+	send.setBody(strutil.Truncate(line+"\n"+send.body(), limit))
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/name"
+	"github.com/parley-chat/parley/internal/strutil"
 )
 
 // alertMessage is what the cluster remembers about a webhook's message with parley.AttrAlerts. It is
@@ -573,7 +574,7 @@ func (st *state) markContinued(id parley.MessageID, from origin) {
 	}
 	st.prependLine(edit, note)
 	if st.tokenOf(&edit.as) == nil || st.checkEditSpace(edit, box).refused() {
-		edit.setBody(truncate(edit.body(), shortText))
+		edit.setBody(strutil.Truncate(edit.body(), shortText))
 	}
 	st.storeSend(edit, box, r)
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/parley-chat/parley/internal/strutil"
 )
 
 // Sizes in the classic protocol, in bytes.
@@ -77,14 +79,7 @@ func appendClassic(dst []byte, command, args string) (frame []byte, rest string)
 	if len(command) > ClassicHeader {
 		panic("wire: classic command longer than its header: " + command)
 	}
-	n := len(args)
-	if n > ClassicText {
-		// Back up to the start of a character, but no further than one character can be long.
-		n = ClassicText
-		for n > ClassicText-utf8.UTFMax && !utf8.RuneStart(args[n]) {
-			n--
-		}
-	}
+	n := len(strutil.Truncate(args, ClassicText))
 	start := len(dst)
 	dst = append(dst, zeros[:]...)
 	copy(dst[start:], command)

@@ -202,7 +202,7 @@ func TestTestsAreLimited(t *testing.T) {
 		}
 		time.Sleep(testRate.Every)
 		w.policy("push.test", true)
-		if r := w.testPhone("Cy"); r.Reason != parley.ReasonPushHostNotAllowed || requests.Load() != testRate.Burst {
+		if r := w.testPhone("Cy"); r.Reason != parley.ReasonPushHostNotAllowed || int(requests.Load()) != testRate.Burst {
 			w.Errorf("%d requests; a host that is no longer allowed: %+v", requests.Load(), r)
 		}
 		w.policy("other.test", true)

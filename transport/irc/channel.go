@@ -12,6 +12,7 @@ import (
 	"github.com/ergochat/irc-go/ircmsg"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/strutil"
 )
 
 // join runs JOIN. A room that does not exist is created.
@@ -118,7 +119,7 @@ func (c *conn) refuseJoin(name string, result parley.Result, err error) {
 func (c *conn) part(m *ircmsg.Message) error {
 	reason := ""
 	if len(m.Params) > 1 {
-		reason = ircmsg.TruncateUTF8Safe(m.Params[1], maxTopic)
+		reason = strutil.Truncate(m.Params[1], maxTopic)
 	}
 	for _, name := range splitTargets(m.Params[0]) {
 		if c.checkRoomName(name) {
@@ -232,7 +233,7 @@ func (c *conn) topic(m *ircmsg.Message) error {
 		return nil
 	}
 	defer r.release()
-	topic := ircmsg.TruncateUTF8Safe(m.Params[1], maxTopic)
+	topic := strutil.Truncate(m.Params[1], maxTopic)
 	before, ok := c.changeSettings("TOPIC", r, parley.RoomChange{Topic: &topic})
 	if ok && before.Topic == topic { // an unchanged topic is not announced, but the client expects a reply
 		c.reply(line{source: c.g.mask(c.nick), command: "TOPIC", params: []string{r.name, topic}})
@@ -439,7 +440,7 @@ func (c *conn) setRole(command string, r *room, cmd parley.SetRole) bool {
 func (c *conn) kick(m *ircmsg.Message) error {
 	reason := c.nick
 	if len(m.Params) > 2 && m.Params[2] != "" {
-		reason = ircmsg.TruncateUTF8Safe(m.Params[2], maxTopic)
+		reason = strutil.Truncate(m.Params[2], maxTopic)
 	}
 	nicks := strings.Split(m.Params[1], ",")
 	r := c.requireOperator(m.Params[0], nicks...)

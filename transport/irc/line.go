@@ -11,6 +11,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/ergochat/irc-go/ircmsg"
+
+	"github.com/parley-chat/parley/internal/strutil"
 )
 
 // capability is a set of IRCv3 capabilities, as a bit mask.
@@ -208,7 +210,7 @@ func splitText(text string, cuts []int, size int, empty bool) (parts []part) {
 				end = cuts[i] - begin
 			}
 			if end > size {
-				end = len(ircmsg.TruncateUTF8Safe(l, size))
+				end = len(strutil.Truncate(l, size))
 				if i := strings.LastIndexByte(l[:end], ' '); i > size/2 {
 					end = i + 1
 				}

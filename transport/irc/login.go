@@ -13,6 +13,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/name"
+	"github.com/parley-chat/parley/internal/strutil"
 	"github.com/parley-chat/parley/transport"
 )
 
@@ -96,8 +97,8 @@ func (c *conn) setUser(m *ircmsg.Message) error {
 		c.reply(c.numeric(errAlreadyRegistred, "You may not reregister"))
 		return nil
 	}
-	c.username = "~" + ircmsg.TruncateUTF8Safe(nickOf(m.Params[0]), 16)
-	c.realname = ircmsg.TruncateUTF8Safe(stripLineBreaks(m.Params[3]), maxRealname)
+	c.username = "~" + strutil.Truncate(nickOf(m.Params[0]), 16)
+	c.realname = strutil.Truncate(stripLineBreaks(m.Params[3]), maxRealname)
 	return c.register()
 }
 

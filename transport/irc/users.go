@@ -11,6 +11,7 @@ import (
 	"github.com/ergochat/irc-go/ircmsg"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/strutil"
 )
 
 // This file has the commands that query users, and those that set a user's own status.
@@ -325,7 +326,7 @@ func (c *conn) monitor(m *ircmsg.Message) error {
 func (c *conn) away(m *ircmsg.Message) error {
 	text := ""
 	if len(m.Params) > 0 {
-		text = ircmsg.TruncateUTF8Safe(m.Params[0], maxAway)
+		text = strutil.Truncate(m.Params[0], maxAway)
 	}
 	if text != "" {
 		text = cmp.Or(c.publicText(text), "away")

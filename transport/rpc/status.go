@@ -6,7 +6,6 @@ import (
 	"errors"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
@@ -15,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/strutil"
 )
 
 // domain is the domain of ErrorInfo in the details of a status.
@@ -155,12 +155,5 @@ func buildStatus(e *parley.Error, uncertain bool) error {
 
 // clip returns text as valid UTF-8, truncated to at most n bytes.
 func clip(text string, n int) string {
-	text = strings.ToValidUTF8(text, "\uFFFD")
-	if len(text) <= n {
-		return text
-	}
-	for !utf8.RuneStart(text[n]) {
-		n--
-	}
-	return text[:n]
+	return strutil.Truncate(strings.ToValidUTF8(text, "\uFFFD"), n)
 }

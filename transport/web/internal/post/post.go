@@ -20,6 +20,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/strutil"
 )
 
 // Post is a parsed request of a webhook sender or a bot.
@@ -256,7 +257,7 @@ func hasHex(b []byte, n int) bool {
 }
 
 // prefix returns at most the first n bytes of a text, without invalid or partial UTF-8 sequences.
-func prefix(text string, n int) string { return strings.ToValidUTF8(text[:min(len(text), n)], "") }
+func prefix(text string, n int) string { return strings.ToValidUTF8(strutil.Truncate(text, n), "") }
 
 // finish converts Slack's markup to a text of at most limit bytes. A longer text is truncated, at the end
 // of a line if possible, with a note on how much is missing; only then is whole not empty. linkNames is
