@@ -68,30 +68,33 @@ func TestWatchAcrossLeaders(t *testing.T) {
 	}
 }
 
+// TestWatchLargeMail checks that a watch whose queue has overflowed catches up from the mailbox.
 func TestWatchLargeMail(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, nil)
 	n := c.leader()
 	must(t, n, parley.CreateUser{Name: "box"})
-	body := strings.Repeat("x", 60<<10)
-	seen := 0
-	for range 3 {
-		must(t, n, parley.Send{To: "box", Body: body})
-	}
+	large := parley.Send{To: "box", Body: strings.Repeat("x", 60<<10)}
+	// The watch begins with a single page. With more, it would read the mailbox again even without an overflow.
+	must(t, n, large)
+	const total = 21 // more than a watcher's queue holds
+	var seen uint64
 	for m, err := range n.Watch(deadline(t, patience), "box", 0) {
-		if err != nil || len(m.Body) != len(body) {
-			t.Fatal(len(m.Body), err)
-		}
 		seen++
-		if seen == 1 {
-			for range 20 { // more than a watcher's queue holds
-				must(t, n, parley.Send{To: "box", Body: body})
-			}
+		if err != nil || m.Number != seen || m.Body != large.Body {
+			t.Fatalf("want message %d, got message %d with %d bytes and error %v", seen, m.Number, len(m.Body), err)
 		}
-		if seen == 23 {
+		switch seen {
+		case 1:
+			for range total - 1 {
+				must(t, n, large)
+			}
+			eventually(t, "an overflow", func() bool { return n.hub.Overflows() > 0 })
+		case total:
 			return
 		}
 	}
+	t.Fatalf("the watch ended after %d of %d messages", seen, total)
 }
 
 func TestWatchEndsWithTheNode(t *testing.T) {

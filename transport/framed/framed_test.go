@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -184,23 +185,36 @@ func TestHello(t *testing.T) {
 	}
 }
 
-// TestRedirectIsRead: the answer arrives although the client has sent more.
+// halfCloser gives a pipe the CloseWrite method of a TCP connection.
+type halfCloser struct{ net.Conn }
+
+func (halfCloser) CloseWrite() error { return nil }
+
+// TestRedirectIsRead checks that the gateway reads what a client has sent after its hello. Closing a TCP
+// connection with unread input sends a reset, which can destroy the redirect. That does not happen on
+// Linux's loopback interface, so the test uses a pipe, where a write fails unless all of it is read.
 func TestRedirectIsRead(t *testing.T) {
-	var l leadership
-	l.set(parley.Leader{ID: "n2"})
-	w := newWorld(t, mux.ServerConfig{Leadership: l.get})
-	for range 20 {
-		c := w.dial()
-		w.write(c, string(wire.AppendHello(nil, wire.ModeLeader))+strings.Repeat("more", 10_000))
+	synctest.Test(t, func(t *testing.T) {
+		var l leadership
+		l.set(parley.Leader{ID: "n2"})
+		gateway := framed.New("n1", mux.ServerConfig{Leadership: l.get})
+		client, server := net.Pipe()
+		defer client.Close()
+		go gateway.Protocol().Handle(t.Context(), halfCloser{server})
+
+		written := make(chan error, 1)
+		go func() {
+			_, err := io.WriteString(client, string(wire.AppendHello(nil, wire.ModeLeader))+strings.Repeat("more", 100_000))
+			written <- err
+		}()
 		var redirect *wire.Redirect
-		if _, err := wire.ReadWelcome(c); !errors.As(err, &redirect) {
-			t.Fatalf("got %v", err)
+		if _, err := wire.ReadWelcome(client); !errors.As(err, &redirect) {
+			t.Fatalf("got %v, want a redirect", err)
 		}
-		if _, err := io.Copy(io.Discard, c); err != nil {
-			t.Fatalf("behind the redirect: %v", err)
+		if err := <-written; err != nil {
+			t.Errorf("the gateway closed the connection with unread input: %v", err)
 		}
-		c.Close()
-	}
+	})
 }
 
 func TestHelloRefused(t *testing.T) {
