@@ -40,6 +40,11 @@ func (s *Server) detectProtocol(ctx context.Context, nc net.Conn, only *Protocol
 	case err == nil && p != nil:
 		s.metrics.protocols.WithLabelValues(p.Name).Inc()
 		return p, withSource(nc, source)
+	case errors.Is(err, errInvalidHeader):
+		if ok, dropped := s.invalidHeaders.Allow(time.Now()); ok {
+			s.log.Warn("refused a connection from a trusted proxy; check the proxy's configuration",
+				"proxy", source, "error", err, "unlogged_before", dropped)
+		}
 	case !healthCheck:
 		s.log.Debug("connection ended before its protocol was known", "client", source, "error", err)
 	}

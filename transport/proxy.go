@@ -15,6 +15,14 @@ import (
 	"github.com/pires/go-proxyproto"
 )
 
+func init() {
+	// Behind another load balancer, nginx pairs an IPv6 client with its own IPv4 address in a TCP6 header.
+	// The library offers this option only as a global variable.
+	proxyproto.V1AcceptIPv4InTCP6 = true
+}
+
+var errInvalidHeader = errors.New("invalid PROXY protocol header")
+
 // identify returns the client behind a connection. A connection from a trusted proxy may begin with a
 // PROXY protocol header, ahead of any TLS handshake. identify consumes exactly that header.
 //
@@ -60,19 +68,27 @@ func (s *Server) readHeader(ctx context.Context, tcp *net.TCPConn, secure bool) 
 		case certain && size == 0:
 			return nil, nil
 		case certain:
-			b := make([]byte, size)
-			if _, err = io.ReadFull(tcp, b); err != nil {
-				return nil, err
-			}
-			header, err := proxyproto.Read(bufio.NewReaderSize(bytes.NewReader(b), size))
-			if err != nil {
-				return nil, fmt.Errorf("the PROXY protocol's header %.107q of a trusted proxy is not valid: %w", b, err)
-			}
-			return header, nil
+			return parseHeader(tcp, size)
 		}
 		n, err = peek(tcp, first[:], n)
 	}
 	return nil, err
+}
+
+// parseHeader consumes and parses a PROXY protocol header of size bytes.
+func parseHeader(r io.Reader, size int) (*proxyproto.Header, error) {
+	if limit := minHeaderV2 + int(proxyproto.MaxV2HeaderSize); size > limit {
+		return nil, fmt.Errorf("%w: it has %d bytes, and the limit is %d: let the proxy send fewer TLVs", errInvalidHeader, size, limit)
+	}
+	b := make([]byte, size)
+	if _, err := io.ReadFull(r, b); err != nil {
+		return nil, err
+	}
+	header, err := proxyproto.Read(bufio.NewReaderSize(bytes.NewReader(b), size))
+	if err != nil {
+		return nil, fmt.Errorf("%w %.107q: %w", errInvalidHeader, b, err)
+	}
+	return header, nil
 }
 
 const (

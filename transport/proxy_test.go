@@ -57,13 +57,15 @@ func TestProxyProtocol(t *testing.T) {
 	}
 	plain := serve(t, cfg)
 	secure, client := overTLS(t, cfg)
-	large := proxyproto.TLV{Type: 0xE0, Value: bytes.Repeat([]byte("x"), 3000)}
+	large := proxyproto.TLV{Type: 0xE0, Value: bytes.Repeat([]byte("x"), 4081)} // with the addresses, 4,096 bytes
 	const ann = `192.0.2.1:99 key="192.0.2.1" proxied=true `
 	for _, c := range []struct{ name, header, want string }{
 		{"version 1", header(t, 1, "192.0.2.1:99"), ann},
 		{"version 2", header(t, 2, "192.0.2.1:99"), ann},
-		{"more than an address", header(t, 2, "192.0.2.1:99", large), ann},
+		{"the largest header", header(t, 2, "192.0.2.1:99", large), ann},
 		{"IPv6", header(t, 2, "[2001:db8::1]:99"), `[2001:db8::1]:99 key="2001:db8::/64" proxied=true `},
+		{"IPv6 client of an IPv4 proxy", "PROXY TCP6 2001:db8::1 192.0.2.9 99 3000\r\n", `[2001:db8::1]:99 key="2001:db8::/64" proxied=true `},
+		{"IPv4 client in a TCP6 header", "PROXY TCP6 192.0.2.1 2001:db8::9 99 3000\r\n", ann},
 		{"health check", header(t, 2, ""), `key="" proxied=true `},
 		{"unknown client", "PROXY UNKNOWN\r\n", `key="" proxied=true `},
 		{"no header", "", `key="" proxied=true `},
@@ -97,6 +99,27 @@ func TestProxyProtocol(t *testing.T) {
 	if got := exchange(t, serve(t, cfg).dial(), forged); !strings.HasPrefix(got, "127.0.0.1:") ||
 		!strings.HasSuffix(got, "proxied=false raw=true "+forged) {
 		t.Errorf("an untrusted client with a header: got %q", got)
+	}
+}
+
+func TestInvalidProxyHeadersAreLoggedWithARateLimit(t *testing.T) {
+	for _, c := range []struct{ header, want string }{
+		{"PROXY TCP4 192.0.2.1 2001:db8::9 99 3000\r\n", "PROXY TCP4 192.0.2.1 2001:db8::9"},
+		{string(proxyproto.SIGV2) + "\x21\x11\x10\x01", "it has 4113 bytes, and the limit is 4112"},
+	} {
+		var mu sync.Mutex
+		var log bytes.Buffer
+		logger := slog.New(slog.NewTextHandler(lockedWriter{&mu, &log}, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		r := serve(t, transport.Config{TrustedProxies: loopback, Logger: logger})
+		for range 10 {
+			if got, _ := io.ReadAll(say(r.dial(), c.header)); len(got) > 0 {
+				t.Errorf("%q: got %q, want the connection closed", c.header, got)
+			}
+		}
+		r.ended()
+		if n := strings.Count(log.String(), c.want); n != 6 {
+			t.Errorf("got %d warnings with %q, want 6:\n%s", n, c.want, &log)
+		}
 	}
 }
 

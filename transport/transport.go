@@ -72,6 +72,8 @@ type Server struct {
 	metrics      metrics
 	longestFirst int // length of the longest Protocol.First
 
+	invalidHeaders fair.LogLines // rate limit for warnings about PROXY protocol headers
+
 	mu            sync.Mutex
 	conns         map[net.Conn]Source
 	connsByKey    map[string]int        // number of connections for each Source.QuotaKey
@@ -87,7 +89,7 @@ func New(cfg Config) *Server {
 	cfg.DrainTimeout = cmp.Or(cfg.DrainTimeout, DefaultDrainTimeout)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{
-		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics),
+		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics), invalidHeaders: fair.LogLines{PerMinute: 6},
 		conns: make(map[net.Conn]Source), connsByKey: make(map[string]int), backlogs: make(map[net.Conn]*backlog),
 	}
 	for _, p := range cfg.Protocols {
