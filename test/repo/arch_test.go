@@ -234,3 +234,21 @@ func TestOnlyPackageNameComparesNames(t *testing.T) {
 		}
 	}
 }
+
+// TestVerifyLeaderIsNeverUsed forbids Raft's own check of leadership. It counts answers to heartbeats,
+// which can be old (ADR 10), or made up by package link (ADR 111).
+func TestVerifyLeaderIsNeverUsed(t *testing.T) {
+	err := fs.WalkDir(os.DirFS("."), "node", func(file string, _ fs.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(file, ".go") {
+			return err
+		}
+		text, err := os.ReadFile(file)
+		if strings.Contains(string(text), ".VerifyLeader") {
+			t.Errorf("%s uses VerifyLeader, which does not prove leadership: use the check in node/leadercheck.go", file)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
