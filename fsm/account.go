@@ -39,7 +39,7 @@ func (c *storeUserCmd) apply(st *state, from origin) reply {
 	}
 	invitation, invited := st.findInvite(c.Invite)
 	if invited { // also if the policy needs none, so that the list of invitations shows which were used
-		invitation.uses--
+		invitation.Uses--
 		st.putInvite(invitation)
 	}
 	incarnation := parley.Incarnation(from.pos)
@@ -51,11 +51,11 @@ func (c *storeUserCmd) apply(st *state, from origin) reply {
 			passwordCreated: st.now,
 			passwordChanged: from.pos,
 			firstPassword:   from.pos,
-			administrator:   invitation.administrator,
+			administrator:   invitation.Administrator,
 		})
 	}
 	st.addMailbox(c.Name, c.DisplayName, incarnation)
-	if invitation.administrator {
+	if invitation.Administrator {
 		st.makeLobbyOwner(c.Name, from.pos)
 	}
 	return reply{reason: reasonIncarnation, value: from.pos}
@@ -79,7 +79,7 @@ func (st *state) admitUser(c *storeUserCmd, as actor) reply {
 	switch {
 	case c.Verifier == "" && st.policy.Auth == parley.AuthRequired:
 		return refusedPasswordNeeded
-	case c.Verifier == "" && invitation.administrator:
+	case c.Verifier == "" && invitation.Administrator:
 		return refusedPasswordNeededForAdministrator
 	}
 	if st.needsInvite(as) && !invited {

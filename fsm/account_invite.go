@@ -29,16 +29,16 @@ func newLinks() links {
 
 // link is what invitations and reset links have in common.
 type link struct {
-	hash    parley.Hash
-	expires int64  // Unix nanoseconds, compared with state.now; 0 means never
-	creator string // the folded name of an administrator; "" for root
+	Hash    parley.Hash
+	Expires int64  // Unix nanoseconds, compared with state.now; 0 means never
+	Creator string // the folded name of an administrator; "" for root
 }
 
 // invite is a stored invitation to register a user.
 type invite struct {
 	link
-	uses          uint32 // how many more users can register with it
-	administrator bool   // its user becomes an administrator
+	Uses          uint32 // how many more users can register with it
+	Administrator bool   // its user becomes an administrator
 }
 
 // inviteKey returns the key in bucketRecords of an invitation.
@@ -47,16 +47,16 @@ func inviteKey(id parley.TokenID) string {
 }
 
 func (l link) append(dst []byte) []byte {
-	dst = append(dst, l.hash[:]...)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(l.expires))
-	return appendString(dst, l.creator)
+	dst = append(dst, l.Hash[:]...)
+	dst = binary.BigEndian.AppendUint64(dst, uint64(l.Expires))
+	return appendString(dst, l.Creator)
 }
 
 func readLink(r *reader) (l link) {
-	copy(l.hash[:], r.bytes(uint64(len(l.hash))))
-	l.expires = r.int64()
-	l.creator = r.string(maxName)
-	if l.expires < 0 {
+	copy(l.Hash[:], r.bytes(uint64(len(l.Hash))))
+	l.Expires = r.int64()
+	l.Creator = r.string(maxName)
+	if l.Expires < 0 {
 		r.fail()
 	}
 	return l
@@ -65,32 +65,32 @@ func readLink(r *reader) (l link) {
 // inviteRecord loads an invitation from a checkpoint, and reports whether it is well-formed.
 func (c *contents) inviteRecord(key, payload string) bool {
 	r := reader{s: payload}
-	v := invite{link: readLink(&r), uses: uint32(r.uvarintAtMost(math.MaxUint32)), administrator: r.bool()}
-	c.invitations[v.hash.ID()] = v
-	return r.done() && v.uses > 0 && key == inviteKey(v.hash.ID())
+	v := invite{link: readLink(&r), Uses: uint32(r.uvarintAtMost(math.MaxUint32)), Administrator: r.bool()}
+	c.invitations[v.Hash.ID()] = v
+	return r.done() && v.Uses > 0 && key == inviteKey(v.Hash.ID())
 }
 
 // newLink returns a link that expires after lifetime nanoseconds, or never if that is 0.
 func (st *state) newLink(hash parley.Hash, lifetime int64, creator actor) link {
-	l := link{hash: hash, creator: strings.Clone(creator.name)}
+	l := link{Hash: hash, Creator: strings.Clone(creator.name)}
 	if lifetime > 0 {
-		l.expires = st.now + min(lifetime, math.MaxInt64-st.now)
+		l.Expires = st.now + min(lifetime, math.MaxInt64-st.now)
 	}
 	return l
 }
 
 // opensWith reports whether a code with this hash can use the link now. The zero hash stands for no code.
 func (l link) opensWith(hash parley.Hash, now int64) bool {
-	return hash != parley.Hash{} && l.hash == hash && !expired(l.expires, now)
+	return hash != parley.Hash{} && l.Hash == hash && !expired(l.Expires, now)
 }
 
 // putInvite stores an invitation, or deletes it if it has no uses left.
 func (st *state) putInvite(v invite) {
-	id, payload := v.hash.ID(), ""
+	id, payload := v.Hash.ID(), ""
 	delete(st.invitations, id)
-	if v.uses > 0 {
+	if v.Uses > 0 {
 		st.invitations[id] = v
-		payload = string(appendBool(binary.AppendUvarint(v.append(nil), uint64(v.uses)), v.administrator))
+		payload = string(appendBool(binary.AppendUvarint(v.append(nil), uint64(v.Uses)), v.Administrator))
 	}
 	st.invites = uint64(len(st.invitations))
 	st.setRecord(inviteKey(id), payload)
@@ -100,7 +100,7 @@ func (st *state) putInvite(v invite) {
 func (st *state) dropInvites(match func(invite) bool) {
 	for _, v := range st.invitations {
 		if match(v) {
-			v.uses = 0
+			v.Uses = 0
 			st.putInvite(v)
 		}
 	}
@@ -110,15 +110,15 @@ func (st *state) dropInvites(match func(invite) bool) {
 // loses the role.
 func (st *state) dropLinksOf(user string) {
 	if st.administrators[user] {
-		st.dropInvites(func(v invite) bool { return v.creator == user })
-		st.dropResets(func(r reset) bool { return r.creator == user })
+		st.dropInvites(func(v invite) bool { return v.Creator == user })
+		st.dropResets(func(r reset) bool { return r.Creator == user })
 	}
 }
 
 // dropTakeoverLinks deletes all links that give an existing account or the role to their holder. After
 // a restore, those that were used since the backup would work a second time.
 func (st *state) dropTakeoverLinks() {
-	st.dropInvites(func(v invite) bool { return v.administrator })
+	st.dropInvites(func(v invite) bool { return v.Administrator })
 	st.dropResets(func(reset) bool { return true })
 }
 
@@ -134,27 +134,27 @@ func (c *addInviteCmd) check(actor) reply {
 }
 
 func (c *addInviteCmd) apply(st *state, from origin) reply {
-	st.dropInvites(func(v invite) bool { return expired(v.expires, st.now) })
+	st.dropInvites(func(v invite) bool { return expired(v.Expires, st.now) })
 	if from.as.kind != asRoot {
 		if rep := c.admitFromAdministrator(st, from.as.name); rep.refused() {
 			return rep
 		}
 	}
 	if c.Administrator { // there is only one, so it needs no quota
-		st.dropInvites(func(v invite) bool { return v.administrator })
+		st.dropInvites(func(v invite) bool { return v.Administrator })
 	} else if limit := uint64(st.policy.WithDefaults().Invites); st.invites >= limit {
 		return refusedTooManyInvites.withValue(limit)
 	}
-	v := invite{link: st.newLink(c.Hash, int64(c.Lifetime), from.as), uses: c.Uses, administrator: c.Administrator}
+	v := invite{link: st.newLink(c.Hash, int64(c.Lifetime), from.as), Uses: c.Uses, Administrator: c.Administrator}
 	st.putInvite(v)
-	return reply{reason: reasonExpires, value: uint64(v.expires)}
+	return reply{reason: reasonExpires, value: uint64(v.Expires)}
 }
 
 // admitFromAdministrator enforces the limits that root does not have.
 func (c *addInviteCmd) admitFromAdministrator(st *state, creator string) reply {
 	made := 0
 	for _, v := range st.invitations {
-		if v.creator == creator {
+		if v.Creator == creator {
 			made++
 		}
 	}
@@ -185,10 +185,10 @@ func (c *revokeInviteCmd) apply(st *state, from origin) reply {
 	switch {
 	case !ok:
 		return reply{code: parley.CodeNoSuchToken}
-	case v.administrator && from.as.kind != asRoot:
+	case v.Administrator && from.as.kind != asRoot:
 		return refusedRootRequired
 	}
-	v.uses = 0
+	v.Uses = 0
 	st.putInvite(v)
 	return reply{}
 }
@@ -199,7 +199,7 @@ func (f *FSM) listInvites(q parley.Invites) (r parley.Result) {
 	defer f.mu.RUnlock()
 	var ids []parley.TokenID
 	for id, v := range f.st.invitations {
-		if (q.After == 0 || id > q.After) && !expired(v.expires, now) {
+		if (q.After == 0 || id > q.After) && !expired(v.Expires, now) {
 			ids = append(ids, id)
 		}
 	}
@@ -211,10 +211,10 @@ func (f *FSM) listInvites(q parley.Invites) (r parley.Result) {
 		v := f.st.invitations[id]
 		r.Invites = append(r.Invites, parley.Invite{
 			ID:            id,
-			Uses:          v.uses,
-			Expires:       timeOf(v.expires),
-			Creator:       f.st.displayName("", v.creator),
-			Administrator: v.administrator,
+			Uses:          v.Uses,
+			Expires:       timeOf(v.Expires),
+			Creator:       f.st.displayName("", v.Creator),
+			Administrator: v.Administrator,
 		})
 	}
 	return r

@@ -254,11 +254,11 @@ func (f *FSM) Account(name string) (a parley.Account, err error) {
 			_, a.Name = st.directory.names(user)
 		}
 		if r, ok := st.resets[key]; ok {
-			a.Reset = parley.Reset{Hash: r.hash, Expires: timeOf(r.expires), Begun: r.begun, Announced: r.announced}
+			a.Reset = parley.Reset{Hash: r.Hash, Expires: timeOf(r.Expires), Begun: r.Begun, Announced: r.Announced}
 		}
-		a.SSOAddress, a.SSOCredential = st.sso.identities[key].address, st.sso.credential(key)
+		a.SSOAddress, a.SSOCredential = st.sso.identities[key].Address, st.sso.credential(key)
 		if st.sso.isLinked(key) {
-			a.SSOLinked, a.SSOSubject = true, st.sso.identities[key].person.subject
+			a.SSOLinked, a.SSOSubject = true, st.sso.identities[key].Person.Subject
 		}
 		known = a.Key == "" || st.accounts == 0 && !isRoom(key)
 		if !known {

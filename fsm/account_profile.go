@@ -242,14 +242,14 @@ func (c *setProfileCmd) apply(st *state, from origin) reply {
 // deviceState returns the state of the device that the command stores. A device that is stored again
 // unchanged keeps its state: that does not show that it works.
 func (c *setProfileCmd) deviceState(st *state, from origin) deviceState {
-	d := deviceState{host: c.DeviceHost, added: from.pos, created: st.now}
+	d := deviceState{Host: c.DeviceHost, Added: from.pos, Created: st.now}
 	if old := st.profiles.of[c.User].item(c.Item); old.value == c.Value {
 		d = *old.device
 	}
-	d.unprotected = st.login(c.User) == nil
-	d.token = 0
+	d.Unprotected = st.login(c.User) == nil
+	d.Token = 0
 	if from.as.byToken {
-		d.token = parley.TokenID(from.as.credential)
+		d.Token = parley.TokenID(from.as.credential)
 	}
 	return d
 }

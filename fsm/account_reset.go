@@ -12,20 +12,20 @@ import (
 // reset is a stored link that sets a user's password. The flags are those of [parley.Reset].
 type reset struct {
 	link
-	begun, announced bool
+	Begun, Announced bool
 }
 
 // resetRecord loads a reset link from a checkpoint, and reports whether it is well-formed.
 func (c *contents) resetRecord(key, payload string) bool {
 	r := reader{s: payload}
 	user := strings.TrimPrefix(key, prefixReset)
-	c.resets[user] = reset{link: readLink(&r), begun: r.bool(), announced: r.bool()}
+	c.resets[user] = reset{link: readLink(&r), Begun: r.bool(), Announced: r.bool()}
 	return r.done() && c.directory.get(user) != nil
 }
 
 func (st *state) putReset(user string, r reset) {
 	st.resets[strings.Clone(user)] = r
-	st.setRecord(prefixReset+user, string(appendBool(appendBool(r.append(nil), r.begun), r.announced)))
+	st.setRecord(prefixReset+user, string(appendBool(appendBool(r.append(nil), r.Begun), r.Announced)))
 }
 
 // dropReset deletes the reset link for a user, if there is one.
@@ -63,10 +63,10 @@ func (c *addResetCmd) check(actor) reply {
 }
 
 func (c *addResetCmd) apply(st *state, from origin) reply {
-	st.dropResets(func(r reset) bool { return expired(r.expires, st.now) })
+	st.dropResets(func(r reset) bool { return expired(r.Expires, st.now) })
 	made := 0
 	for user, r := range st.resets {
-		if r.creator == from.as.name && user != c.User {
+		if r.Creator == from.as.name && user != c.User {
 			made++
 		}
 	}
@@ -82,12 +82,12 @@ func (c *addResetCmd) apply(st *state, from origin) reply {
 	st.putReset(c.User, r)
 	st.postNotice(notice{to: c.User, text: fmt.Sprintf("A link that resets your password was made by %s. "+
 		"If you have not asked for it, change your password: that ends the link.", st.creatorOf(r.link))})
-	return reply{reason: reasonExpires, value: uint64(r.expires)}
+	return reply{reason: reasonExpires, value: uint64(r.Expires)}
 }
 
 // creatorOf names the creator of a link for people.
 func (st *state) creatorOf(l link) string {
-	return cmp.Or(st.displayName("", l.creator), parley.Administrator)
+	return cmp.Or(st.displayName("", l.Creator), parley.Administrator)
 }
 
 // beginResetCmd records that somebody has presented a reset link.
@@ -100,9 +100,9 @@ func (c *beginResetCmd) apply(st *state, _ origin) reply {
 	if !r.opensWith(c.Hash, st.now) {
 		return refusedBadResetLink
 	}
-	if !r.begun {
-		r.begun, r.expires = true, min(r.expires, st.now+int64(begunResetLifetime))
-		r.announced = !st.notificationsOn() || st.profiles.devices[c.User] == 0
+	if !r.Begun {
+		r.Begun, r.Expires = true, min(r.Expires, st.now+int64(begunResetLifetime))
+		r.Announced = !st.notificationsOn() || st.profiles.devices[c.User] == 0
 		st.putReset(c.User, r)
 	}
 	return reply{}
@@ -115,8 +115,8 @@ type AnnouncedReset struct {
 }
 
 func (a AnnouncedReset) apply(st *state) {
-	if r := st.resets[a.User]; r.begun && r.hash.ID() == a.Link {
-		r.announced = true
+	if r := st.resets[a.User]; r.Begun && r.Hash.ID() == a.Link {
+		r.Announced = true
 		st.putReset(a.User, r)
 	}
 }
@@ -130,7 +130,7 @@ func (c *finishResetCmd) check(actor) reply {
 
 func (c *finishResetCmd) apply(st *state, from origin) reply {
 	r := st.resets[c.User]
-	if !r.opensWith(c.Hash, st.now) || !r.announced {
+	if !r.opensWith(c.Hash, st.now) || !r.Announced {
 		return refusedBadResetLink
 	}
 	// The account may have been stolen, so no token and no device is trusted. Webhooks stay, as for a
@@ -142,7 +142,7 @@ func (c *finishResetCmd) apply(st *state, from origin) reply {
 		"All your logins and tokens have ended, except webhooks. Add your devices again, or you will miss urgent messages.",
 		st.creatorOf(r.link))})
 	if st.sso.isLinked(c.User) {
-		st.announceLink(c.User, "stays", st.sso.identities[c.User].address)
+		st.announceLink(c.User, "stays", st.sso.identities[c.User].Address)
 	}
 	return reply{}
 }
@@ -160,9 +160,9 @@ func (f *FSM) BegunResets() (all []BegunReset) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	for user, r := range f.st.resets {
-		if r.begun && !r.announced {
+		if r.Begun && !r.Announced {
 			all = append(all, BegunReset{
-				AnnouncedReset: AnnouncedReset{User: user, Link: r.hash.ID()},
+				AnnouncedReset: AnnouncedReset{User: user, Link: r.Hash.ID()},
 				Name:           f.st.displayName(user, user),
 				Creator:        f.st.creatorOf(r.link),
 				Devices:        f.st.profiles.of[user].devices(),

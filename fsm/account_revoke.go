@@ -29,8 +29,8 @@ func (c *revokeSinceCmd) apply(st *state, from origin) reply {
 		return reply{}
 	}
 	st.putSSOSettings(turnedOff(st.sso.settings))
-	st.dropInvites(func(v invite) bool { return v.creator != "" })
-	st.dropResets(func(r reset) bool { return r.creator != "" })
+	st.dropInvites(func(v invite) bool { return v.Creator != "" })
+	st.dropResets(func(r reset) bool { return r.Creator != "" })
 	for _, found := range search.sorted() {
 		if isRoom(found.Name) {
 			st.removeWebhooks(found.Name, search.hasToken)
@@ -38,7 +38,7 @@ func (c *revokeSinceCmd) apply(st *state, from origin) reply {
 		}
 		st.removeTokens(found.Name, func(t token) bool { return search.hasToken(t) && !t.isWebhook() })
 		for _, it := range slices.Clone(st.profiles.of[found.Name].deviceItems()) {
-			if search.includes(it.device.created) {
+			if search.includes(it.device.Created) {
 				st.dropItem(found.Name, it.key)
 			}
 		}
@@ -99,7 +99,7 @@ func (st *state) searchCredentials(since time.Time) *credentialSearch {
 	}
 	for user := range st.profiles.devices {
 		for _, it := range st.profiles.of[user].deviceItems() {
-			if s.includes(it.device.created) {
+			if s.includes(it.device.Created) {
 				s.found[user] = NewCredentials{Name: user, Devices: s.found[user].Devices + 1}
 			}
 		}

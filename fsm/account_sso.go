@@ -30,24 +30,24 @@ func newSSO() sso {
 }
 
 // person identifies somebody for ever; see OpenID Connect Core 1.0, section 5.7.
-type person struct{ issuer, subject string }
+type person struct{ Issuer, Subject string }
 
 // ssoIdentity connects a user with a person.
 type ssoIdentity struct {
-	person  person // zero while the user is only reserved for the address
-	address string // for 'parley admin sync'; "" if the provider has verified none
-	pos     uint64 // position of the command that set the person
-	created int64  // time of that command, in Unix nanoseconds
+	Person  person // zero while the user is only reserved for the address
+	Address string // for 'parley admin sync'; "" if the provider has verified none
+	Pos     uint64 // position of the command that set the person
+	Created int64  // time of that command, in Unix nanoseconds
 }
 
-func (l ssoIdentity) isReservation() bool { return l.person == person{} }
+func (l ssoIdentity) isReservation() bool { return l.Person == person{} }
 
 func (l ssoIdentity) append(dst []byte) []byte {
-	dst = appendString(dst, l.person.issuer)
-	dst = appendString(dst, l.person.subject)
-	dst = appendString(dst, l.address)
-	dst = binary.AppendUvarint(dst, l.pos)
-	return binary.BigEndian.AppendUint64(dst, uint64(l.created))
+	dst = appendString(dst, l.Person.Issuer)
+	dst = appendString(dst, l.Person.Subject)
+	dst = appendString(dst, l.Address)
+	dst = binary.AppendUvarint(dst, l.Pos)
+	return binary.BigEndian.AppendUint64(dst, uint64(l.Created))
 }
 
 // ssoIdentityRecord loads a link from a checkpoint, and reports whether it is well-formed.
@@ -55,12 +55,12 @@ func (c *contents) ssoIdentityRecord(key, payload string) bool {
 	r := reader{s: payload}
 	user := strings.TrimPrefix(key, prefixSSOIdentity)
 	l := ssoIdentity{
-		person:  person{issuer: r.string(parley.MaxProviderText), subject: r.string(parley.MaxSubject)},
-		address: r.string(parley.MaxAddress),
-		pos:     r.uvarint(),
-		created: r.int64(),
+		Person:  person{Issuer: r.string(parley.MaxProviderText), Subject: r.string(parley.MaxSubject)},
+		Address: r.string(parley.MaxAddress),
+		Pos:     r.uvarint(),
+		Created: r.int64(),
 	}
-	isUnique := c.sso.byPerson[l.person] == "" && (!l.isReservation() || c.sso.reserved[l.address] == "")
+	isUnique := c.sso.byPerson[l.Person] == "" && (!l.isReservation() || c.sso.reserved[l.Address] == "")
 	c.sso.set(user, l)
 	return r.done() && isUnique && c.directory.get(user) != nil
 }
@@ -114,9 +114,9 @@ func (c *sso) set(user string, l ssoIdentity) {
 	c.remove(user)
 	c.identities[user] = l
 	if l.isReservation() {
-		c.reserved[l.address] = user
+		c.reserved[l.Address] = user
 	} else {
-		c.byPerson[l.person] = user
+		c.byPerson[l.Person] = user
 	}
 }
 
@@ -124,9 +124,9 @@ func (c *sso) set(user string, l ssoIdentity) {
 func (c *sso) remove(user string) bool {
 	l, ok := c.identities[user]
 	if ok && l.isReservation() {
-		delete(c.reserved, l.address)
+		delete(c.reserved, l.Address)
 	}
-	delete(c.byPerson, l.person)
+	delete(c.byPerson, l.Person)
 	delete(c.identities, user)
 	return ok
 }
@@ -149,7 +149,7 @@ func (st *state) dropSSOIdentity(user string) bool {
 
 // identify returns the identity of somebody for whom the current provider has vouched.
 func (c *sso) identify(p parley.SSOPerson) person {
-	return person{issuer: c.settings.Provider.Issuer, subject: p.Subject}
+	return person{Issuer: c.settings.Provider.Issuer, Subject: p.Subject}
 }
 
 // userOf returns the folded name of the user that is linked to a person, or else of the one that is
@@ -164,7 +164,7 @@ func (c *sso) userOf(p parley.SSOPerson) string {
 // isLinked reports whether a user is linked to a person at the current issuer.
 func (c *sso) isLinked(user string) bool {
 	l := c.identities[user]
-	return !l.isReservation() && l.person.issuer == c.settings.Provider.Issuer
+	return !l.isReservation() && l.Person.Issuer == c.settings.Provider.Issuer
 }
 
 // credential returns the [parley.Actor].Credential of a user's SSO logins, or 0 if there can be none.
@@ -173,7 +173,7 @@ func (c *sso) credential(user string) uint64 {
 	if !c.settings.On() || !c.isLinked(user) {
 		return 0
 	}
-	return max(c.settings.Setup, c.identities[user].pos)
+	return max(c.settings.Setup, c.identities[user].Pos)
 }
 
 // isClosed reports whether a policy lets in only those who were asked to come.
@@ -234,9 +234,9 @@ func (st *state) admitPerson(p parley.SSOPerson) reply {
 // address keeps the previous one.
 func (st *state) linkPerson(user string, p parley.SSOPerson, pos uint64) {
 	l := st.sso.identities[user]
-	l.address = cmp.Or(p.Address, l.address)
-	if who := st.sso.identify(p); l.person != who {
-		l.person, l.pos, l.created = who, pos, st.now
+	l.Address = cmp.Or(p.Address, l.Address)
+	if who := st.sso.identify(p); l.Person != who {
+		l.Person, l.Pos, l.Created = who, pos, st.now
 		st.tellProfileChanged(user)
 	}
 	st.putSSOIdentity(user, l)
@@ -336,7 +336,7 @@ func (c *setSSOAddressCmd) apply(st *state, _ origin) reply {
 		return reply{code: parley.CodeNoSuchUser}
 	}
 	for user, l := range st.sso.identities { // map order is safe here: any match has the same outcome
-		if l.address == c.Address && user != c.User {
+		if l.Address == c.Address && user != c.User {
 			return refusedAddressAlreadyLinked
 		}
 	}
@@ -344,7 +344,7 @@ func (c *setSSOAddressCmd) apply(st *state, _ origin) reply {
 	if st.sso.isLinked(c.User) {
 		l = st.sso.identities[c.User]
 	}
-	l.address = c.Address
+	l.Address = c.Address
 	st.putSSOIdentity(c.User, l)
 	return reply{}
 }
@@ -409,8 +409,8 @@ func (f *FSM) SSOIdentities() []SSOIdentity {
 	for _, user := range slices.Sorted(maps.Keys(f.st.sso.identities)) {
 		l := f.st.sso.identities[user]
 		all = append(all, SSOIdentity{
-			User: f.st.displayName(user, user), Subject: l.person.subject, Address: l.address,
-			Created: timeOf(l.created), Disabled: f.st.disabled[user],
+			User: f.st.displayName(user, user), Subject: l.Person.Subject, Address: l.Address,
+			Created: timeOf(l.Created), Disabled: f.st.disabled[user],
 		})
 	}
 	return all

@@ -206,7 +206,7 @@ func (c *revokeTokenCmd) apply(st *state, from origin) reply {
 // the devices, because they outlive a token that has expired.
 func (c *revokeTokenCmd) dropDevices(st *state, as actor) {
 	for _, it := range slices.Clone(st.profiles.of[c.User].deviceItems()) {
-		switch token := it.device.token; {
+		switch token := it.device.Token; {
 		case c.ID == 0 && as.kind == asRoot: // the account may be stolen, so stop notifying all its devices
 			st.dropItem(c.User, it.key)
 			st.tellAboutDevice(c.User, it, "was removed, because an administrator has revoked all your tokens. Add it again if you need it.")

@@ -136,7 +136,7 @@ func writeBackup(out io.Writer, path string, tx *bbolt.Tx, since BackupSummary, 
 	// Leave out the ticket key: with it, anybody who reads the backup could log in to the running
 	// cluster as any user. A restored cluster generates a new key anyway.
 	meta.ticketKey = ""
-	meta.admissions = nil // an unused join token would let the reader add a node to the running cluster
+	meta.Admissions = nil // an unused join token would let the reader add a node to the running cluster
 	err = walkTx(path, tx, func(b bucket, key, value []byte) error {
 		if b.seed == bucketRecords.seed && string(key) == keyCertificates {
 			return nil // its private keys would let the reader pose as the running cluster

@@ -110,13 +110,13 @@ func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bo
 // keepOnlyKey treats all nodes but one as removed at the given index, because they may have been stolen.
 func (st *state) keepOnlyKey(key string, index uint64) {
 	removed := slices.DeleteFunc(st.allKeys(), func(other string) bool { return other == key })
-	st.joinMeta = joinMeta{removedKeys: removed, exposedAt: index}
+	st.joinMeta = joinMeta{RemovedKeys: removed, ExposedAt: index}
 	st.nodesChanged = index
 }
 
 // allKeys returns the IDs of the keys of all former and present nodes, in a new slice.
 func (st *state) allKeys() []string {
-	keys := slices.Clone(st.removedKeys)
+	keys := slices.Clone(st.RemovedKeys)
 	for _, s := range st.servers() {
 		keys = append(keys, string(s.ID))
 	}

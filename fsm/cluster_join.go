@@ -14,9 +14,9 @@ import (
 // joinMeta is the checkpoint's record of which keys may join the cluster. Its slices are
 // copy-on-write, because a checkpoint may still be writing the old ones. See docs/adr/0118.
 type joinMeta struct {
-	admissions  []Admission // at most one for each name
-	removedKeys []string    // the IDs of all keys that have left the configuration
-	exposedAt   uint64      // the index of the latest removal, until the secrets are replaced; otherwise 0
+	Admissions  []Admission // at most one for each name
+	RemovedKeys []string    // the IDs of all keys that have left the configuration
+	ExposedAt   uint64      // the index of the latest removal, until the secrets are replaced; otherwise 0
 }
 
 // Admission is the right to join under one name. It stays while its node is a member, so that the node
@@ -31,15 +31,15 @@ type Admission struct {
 const MaxAdmissions = 64
 
 func (m *joinMeta) append(dst []byte) []byte {
-	dst = binary.AppendUvarint(dst, m.exposedAt)
-	dst = binary.AppendUvarint(dst, uint64(len(m.admissions)))
-	for _, a := range m.admissions {
+	dst = binary.AppendUvarint(dst, m.ExposedAt)
+	dst = binary.AppendUvarint(dst, uint64(len(m.Admissions)))
+	for _, a := range m.Admissions {
 		for _, text := range [...]string{a.Name, a.Key, a.Addr, a.TokenID, a.Secret} {
 			dst = appendString(dst, text)
 		}
 		dst = binary.AppendUvarint(dst, uint64(stampOf(a.Expires)))
 	}
-	for _, key := range m.removedKeys {
+	for _, key := range m.RemovedKeys {
 		dst = appendString(dst, key)
 	}
 	return dst
@@ -47,36 +47,36 @@ func (m *joinMeta) append(dst []byte) []byte {
 
 func readJoinMeta(payload string) (m joinMeta, ok bool) {
 	r := reader{s: payload}
-	m.exposedAt = r.uvarint()
+	m.ExposedAt = r.uvarint()
 	for range r.uvarintAtMost(uint64(len(payload))) {
 		var a Admission
 		for _, text := range [...]*string{&a.Name, &a.Key, &a.Addr, &a.TokenID, &a.Secret} {
 			*text = r.string(maxNodeText)
 		}
 		a.Expires = timeOf(int64(r.uvarint()))
-		m.admissions = append(m.admissions, a)
+		m.Admissions = append(m.Admissions, a)
 	}
 	for !r.bad && !r.done() {
-		m.removedKeys = append(m.removedKeys, r.string(maxNodeText))
+		m.RemovedKeys = append(m.RemovedKeys, r.string(maxNodeText))
 	}
 	return m, !r.bad
 }
 
 // deleteAdmissions deletes the admissions that match.
 func (m *joinMeta) deleteAdmissions(match func(Admission) bool) {
-	m.admissions = slices.DeleteFunc(slices.Clone(m.admissions), match)
+	m.Admissions = slices.DeleteFunc(slices.Clone(m.Admissions), match)
 }
 
 // putAdmission adds an admission, or replaces that of the same name.
 func (m *joinMeta) putAdmission(a Admission) {
 	m.deleteAdmissions(func(old Admission) bool { return old.Name == a.Name })
-	m.admissions = append(m.admissions, a)
+	m.Admissions = append(m.Admissions, a)
 }
 
 // findAdmission returns the first admission that matches.
 func (m *joinMeta) findAdmission(match func(Admission) bool) (Admission, bool) {
-	if i := slices.IndexFunc(m.admissions, match); i >= 0 {
-		return m.admissions[i], true
+	if i := slices.IndexFunc(m.Admissions, match); i >= 0 {
+		return m.Admissions[i], true
 	}
 	return Admission{}, false
 }
@@ -99,7 +99,7 @@ var (
 func (m *joinMeta) checkJoin(n trust.Node, tokenID string, now time.Time) error {
 	a, ok := m.token(tokenID)
 	switch {
-	case slices.Contains(m.removedKeys, n.Key):
+	case slices.Contains(m.RemovedKeys, n.Key):
 		return ErrKeyRemoved
 	case tokenID == "":
 		return nil
@@ -136,8 +136,8 @@ func (st *state) applyConfiguration(index uint64, conf string) {
 		if hasKey(remaining, string(s.ID)) {
 			continue
 		}
-		st.removedKeys = append(slices.Clip(st.removedKeys), string(s.ID))
-		st.exposedAt = index
+		st.RemovedKeys = append(slices.Clip(st.RemovedKeys), string(s.ID))
+		st.ExposedAt = index
 		// Rule 5 of ADR 118: a removal deletes all tokens but those that remaining nodes have used. The
 		// removed node knows them all, and may have spent one on a key that is not a member yet.
 		st.deleteAdmissions(func(a Admission) bool { return !hasKey(remaining, a.Key) })
@@ -199,7 +199,7 @@ func (f *FSM) Admitted(n trust.Node) (confIndex uint64, ok bool) {
 func (f *FSM) SecretsExposedAt() uint64 {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	return f.st.exposedAt
+	return f.st.ExposedAt
 }
 
 // The commands with which the leader lets nodes join, and cleans up after their removal.
@@ -221,7 +221,7 @@ type joinTokenCmd struct {
 func (c *joinTokenCmd) apply(st *state, _ origin) reply {
 	// Rule 5 of ADR 118: a removed node is connected until its removal is applied. So it may have seen, or
 	// asked for, a token that follows the removal in the log.
-	if st.exposedAt != 0 {
+	if st.ExposedAt != 0 {
 		return reply{}
 	}
 	servers := st.servers()
@@ -233,7 +233,7 @@ func (c *joinTokenCmd) apply(st *state, _ origin) reply {
 	st.deleteAdmissions(func(a Admission) bool {
 		return a.Name == c.Name || timeOf(st.now).After(a.Expires) && !hasKey(servers, a.Key)
 	})
-	if len(st.admissions) >= MaxAdmissions {
+	if len(st.Admissions) >= MaxAdmissions {
 		return reply{}
 	}
 	st.putAdmission(Admission{
@@ -279,10 +279,10 @@ type replaceSecretsCmd struct {
 }
 
 func (c *replaceSecretsCmd) apply(st *state, _ origin) reply {
-	if st.exposedAt == 0 || st.exposedAt != c.ExposedAt {
+	if st.ExposedAt == 0 || st.ExposedAt != c.ExposedAt {
 		return reply{}
 	}
-	st.exposedAt = 0
+	st.ExposedAt = 0
 	st.ticketKey = c.TicketKey
 	st.exposeCertificates()
 	return reply{}

@@ -100,7 +100,7 @@ func TestRemovalDeletesTokensAndExposesSecrets(t *testing.T) {
 	l.configure(n1, n2)
 	first := l.index
 	if !l.hasToken(kept) || l.hasToken(ofRemoved) || l.hasToken(spent) || l.hasToken(unused) {
-		t.Errorf("the admissions are %+v", l.f.st.admissions)
+		t.Errorf("the admissions are %+v", l.f.st.Admissions)
 	}
 	if l.admit(n3, "") || l.admit(n3, l.invite("n3")) {
 		t.Error("the removed key is admitted again")

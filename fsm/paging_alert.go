@@ -17,38 +17,38 @@ import (
 // See ADR 110.
 type alertMessage struct {
 	id      parley.MessageID
-	webhook webhookID
-	group   uint64 // hash of the parley.AttrKey of its newest version
+	Webhook webhookID
+	Group   uint64 // hash of the parley.AttrKey of its newest version
 
-	// listed are the alerts whose newest state this message shows. A fingerprint is listed by at most
+	// Listed are the alerts whose newest state this message shows. A fingerprint is listed by at most
 	// one message of a webhook.
-	listed []trackedAlert
-	// paged are the alerts for which this message was urgent.
-	paged     []trackedAlert
-	confirmed bool
+	Listed []trackedAlert
+	// Paged are the alerts for which this message was urgent.
+	Paged     []trackedAlert
+	Confirmed bool
 }
 
 // webhookID identifies a webhook. The ID of a token is unique only within its room.
 type webhookID struct {
-	room  string
-	token parley.TokenID
+	Room  string
+	Token parley.TokenID
 }
 
 // trackedAlert is one outage of an alert. When the alert fires again, it has another start.
 type trackedAlert struct {
-	fingerprint uint64
-	startsAt    int64 // as in parley.Alert
-	resolved    bool
+	Fingerprint uint64
+	StartsAt    int64 // as in parley.Alert
+	Resolved    bool
 }
 
-func (a trackedAlert) isFiring() bool { return !a.resolved }
+func (a trackedAlert) isFiring() bool { return !a.Resolved }
 
 func anyFiring(alerts []trackedAlert) bool { return slices.ContainsFunc(alerts, trackedAlert.isFiring) }
 
 // cost estimates the memory of the message in bytes.
 func (m *alertMessage) cost() int {
 	const perMessage, perAlert = 160, 24
-	return perMessage + perAlert*(len(m.listed)+len(m.paged))
+	return perMessage + perAlert*(len(m.Listed)+len(m.Paged))
 }
 
 // alertIndex holds the alertMessages of all webhooks.
@@ -58,25 +58,25 @@ type alertIndex struct {
 }
 
 func (x *alertIndex) of(webhook webhookID) []*alertMessage {
-	return x.byRoom[webhook.room][webhook.token]
+	return x.byRoom[webhook.Room][webhook.Token]
 }
 
 // set replaces the messages of a webhook. It does not update bytes.
 func (x *alertIndex) set(webhook webhookID, messages []*alertMessage) {
 	if len(messages) == 0 {
-		delete(x.byRoom[webhook.room], webhook.token)
-		if len(x.byRoom[webhook.room]) == 0 {
-			delete(x.byRoom, webhook.room)
+		delete(x.byRoom[webhook.Room], webhook.Token)
+		if len(x.byRoom[webhook.Room]) == 0 {
+			delete(x.byRoom, webhook.Room)
 		}
 		return
 	}
 	if x.byRoom == nil {
 		x.byRoom = make(map[string]map[parley.TokenID][]*alertMessage)
 	}
-	if x.byRoom[webhook.room] == nil {
-		x.byRoom[webhook.room] = make(map[parley.TokenID][]*alertMessage)
+	if x.byRoom[webhook.Room] == nil {
+		x.byRoom[webhook.Room] = make(map[parley.TokenID][]*alertMessage)
 	}
-	x.byRoom[webhook.room][webhook.token] = messages
+	x.byRoom[webhook.Room][webhook.Token] = messages
 }
 
 // find returns the message of a room with this ID, or nil.
@@ -122,7 +122,7 @@ func (st *state) trimAlerts(webhook webhookID, messages []*alertMessage, before 
 		})
 	}
 	quota := alertQuota(before, st.alerts.bytes)
-	forget(func(m *alertMessage) bool { return len(m.listed)+len(m.paged) == 0 })
+	forget(func(m *alertMessage) bool { return len(m.Listed)+len(m.Paged) == 0 })
 	forget(func(m *alertMessage) bool { return bytes > quota && !st.isOpen(m) })
 	forget(func(*alertMessage) bool { return bytes > quota })
 	st.alerts.set(webhook, messages)
@@ -131,7 +131,7 @@ func (st *state) trimAlerts(webhook webhookID, messages []*alertMessage, before 
 
 // isOpen reports whether a message is an open urgent message.
 func (st *state) isOpen(m *alertMessage) bool {
-	if len(m.paged) == 0 {
+	if len(m.Paged) == 0 {
 		return false
 	}
 	u := st.openUrgentMessage(m.id)
@@ -154,20 +154,20 @@ func (st *state) forgetRemovedWebhooks(room string) {
 
 // append encodes the message for the checkpoint. The ID is left out, because it is in the key.
 func (m *alertMessage) append(dst []byte) []byte {
-	dst = appendString(dst, m.webhook.room)
-	dst = binary.AppendUvarint(dst, uint64(m.webhook.token))
-	dst = binary.AppendUvarint(dst, m.group)
-	dst = appendTrackedAlerts(dst, m.listed)
-	dst = appendTrackedAlerts(dst, m.paged)
-	return appendBool(dst, m.confirmed)
+	dst = appendString(dst, m.Webhook.Room)
+	dst = binary.AppendUvarint(dst, uint64(m.Webhook.Token))
+	dst = binary.AppendUvarint(dst, m.Group)
+	dst = appendTrackedAlerts(dst, m.Listed)
+	dst = appendTrackedAlerts(dst, m.Paged)
+	return appendBool(dst, m.Confirmed)
 }
 
 func appendTrackedAlerts(dst []byte, alerts []trackedAlert) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(alerts)))
 	for _, a := range alerts {
-		dst = binary.AppendUvarint(dst, a.fingerprint)
-		dst = binary.AppendUvarint(dst, uint64(a.startsAt))
-		dst = appendBool(dst, a.resolved)
+		dst = binary.AppendUvarint(dst, a.Fingerprint)
+		dst = binary.AppendUvarint(dst, uint64(a.StartsAt))
+		dst = appendBool(dst, a.Resolved)
 	}
 	return dst
 }
@@ -186,15 +186,15 @@ func (v *verifier) alertRecord(key, payload string) bool {
 	r := reader{s: payload}
 	m := &alertMessage{
 		id:        id,
-		webhook:   webhookID{strings.Clone(r.string(maxName)), parley.TokenID(r.uvarint())},
-		group:     r.uvarint(),
-		listed:    readTrackedAlerts(&r),
-		paged:     readTrackedAlerts(&r),
-		confirmed: r.bool(),
+		Webhook:   webhookID{strings.Clone(r.string(maxName)), parley.TokenID(r.uvarint())},
+		Group:     r.uvarint(),
+		Listed:    readTrackedAlerts(&r),
+		Paged:     readTrackedAlerts(&r),
+		Confirmed: r.bool(),
 	}
-	v.alerts.set(m.webhook, append(v.alerts.of(m.webhook), m))
+	v.alerts.set(m.Webhook, append(v.alerts.of(m.Webhook), m))
 	v.alerts.bytes += m.cost()
-	return err == nil && r.done() && v.directory.get(m.webhook.room) != nil
+	return err == nil && r.done() && v.directory.get(m.Webhook.Room) != nil
 }
 
 // A webhook's notice with parley.AttrAlerts is a post of Alertmanager or Grafana. The fingerprints of
@@ -245,13 +245,13 @@ func track(a parley.Alert) trackedAlert {
 
 // endsBefore reports whether an alert of a post is the end of an earlier outage than the tracked one.
 func endsBefore(a parley.Alert, tracked trackedAlert) bool {
-	return a.State == parley.AlertStateResolved && a.EndsAt != 0 && a.EndsAt < tracked.startsAt
+	return a.State == parley.AlertStateResolved && a.EndsAt != 0 && a.EndsAt < tracked.StartsAt
 }
 
 // lists reports whether the post has news of an alert.
 func (p *alertPost) lists(a trackedAlert) bool {
-	_, found := p.byFingerprint[a.fingerprint]
-	return found && !p.outdated[a.fingerprint]
+	_, found := p.byFingerprint[a.Fingerprint]
+	return found && !p.outdated[a.Fingerprint]
 }
 
 // listed returns the alerts of which the post has news.
@@ -267,7 +267,7 @@ func (p *alertPost) listed() []trackedAlert {
 
 // countOmitted returns how many alerts a message shows as firing that the post does not list.
 func (p *alertPost) countOmitted(m *alertMessage) (n int) {
-	for _, a := range m.listed {
+	for _, a := range m.Listed {
 		if a.isFiring() && !p.lists(a) {
 			n++
 		}
@@ -277,14 +277,14 @@ func (p *alertPost) countOmitted(m *alertMessage) (n int) {
 
 // countNew returns how many of the alerts a message does not show in the same outage and state.
 func countNew(alerts []trackedAlert, m *alertMessage) (firing, resolved int) {
-	shown := make(map[trackedAlert]bool, len(m.listed))
-	for _, a := range m.listed {
+	shown := make(map[trackedAlert]bool, len(m.Listed))
+	for _, a := range m.Listed {
 		shown[a] = true
 	}
 	for _, a := range alerts {
 		switch {
 		case shown[a]:
-		case a.resolved:
+		case a.Resolved:
 			resolved++
 		default:
 			firing++
@@ -321,7 +321,7 @@ func (st *state) prepareAlerts(send *sendCmd, box *mailbox, r *room) (rep reply,
 	last := st.publicMessage(st.editIndexes[box.incarnation].newest(pos))
 	newFiring, newResolved := countNew(listed, post.previous)
 	// Each Alertmanager of a cluster may report the end, with its own address in the text.
-	if newFiring+newResolved == 0 && (last.Body == send.body() || !anyFiring(post.previous.listed)) {
+	if newFiring+newResolved == 0 && (last.Body == send.body() || !anyFiring(post.previous.Listed)) {
 		st.trackAlerts(send, post.previous.id)
 		return send.replyWith(last.ID), true
 	}
@@ -333,16 +333,16 @@ func (st *state) prepareAlerts(send *sendCmd, box *mailbox, r *room) (rep reply,
 // nil. The pages count, because a late post may have replaced the newer outage in what is shown.
 func (p *alertPost) findOutdated(messages []*alertMessage) (newerOutage *alertMessage) {
 	check := func(m *alertMessage, tracked trackedAlert) {
-		if endsBefore(p.byFingerprint[tracked.fingerprint], tracked) {
-			p.outdated[tracked.fingerprint] = true
+		if endsBefore(p.byFingerprint[tracked.Fingerprint], tracked) {
+			p.outdated[tracked.Fingerprint] = true
 			newerOutage = m
 		}
 	}
 	for _, m := range messages {
-		for _, tracked := range m.listed {
+		for _, tracked := range m.Listed {
 			check(m, tracked)
 		}
-		for _, tracked := range m.paged {
+		for _, tracked := range m.Paged {
 			if tracked.isFiring() {
 				check(m, tracked)
 			}
@@ -355,19 +355,19 @@ func (p *alertPost) findOutdated(messages []*alertMessage) (newerOutage *alertMe
 // the post. Of several, one that still fires is preferred, then one of the same group, then the newest.
 func (p *alertPost) choosePrevious(messages []*alertMessage) (best *alertMessage) {
 	postFires := anyFiring(p.listed())
-	isOutdated := func(a trackedAlert) bool { return p.outdated[a.fingerprint] }
+	isOutdated := func(a trackedAlert) bool { return p.outdated[a.Fingerprint] }
 	bestRank := 0
 	for _, m := range messages {
-		if !slices.ContainsFunc(m.listed, p.lists) || slices.ContainsFunc(m.listed, isOutdated) {
+		if !slices.ContainsFunc(m.Listed, p.lists) || slices.ContainsFunc(m.Listed, isOutdated) {
 			continue
 		}
 		rank := 0
-		if anyFiring(m.listed) {
+		if anyFiring(m.Listed) {
 			rank += 2
 		} else if postFires {
 			continue // a new outage gets a new message
 		}
-		if m.group == p.group {
+		if m.Group == p.group {
 			rank++
 		} else if p.countOmitted(m) > 0 {
 			continue // a post says nothing about the other alerts of another group, so it must not hide them
@@ -388,14 +388,14 @@ func (st *state) preparePage(send *sendCmd, r *room) bool {
 	post := send.alerts
 	handled := make(map[uint64]bool)
 	for _, m := range st.alerts.of(post.webhook) {
-		for _, paged := range m.paged {
+		for _, paged := range m.Paged {
 			if !post.listsOutage(paged) {
 				continue
 			}
 			// Without a start, only the end tells one outage from the next.
-			stillConfirmed := m.confirmed && (paged.startsAt != 0 || !paged.resolved)
+			stillConfirmed := m.Confirmed && (paged.StartsAt != 0 || !paged.Resolved)
 			if stillConfirmed || st.isOpen(m) {
-				handled[paged.fingerprint] = true
+				handled[paged.Fingerprint] = true
 			}
 		}
 	}
@@ -415,8 +415,8 @@ func (st *state) preparePage(send *sendCmd, r *room) bool {
 
 // listsOutage reports whether the post has an alert with the same fingerprint and start.
 func (p *alertPost) listsOutage(tracked trackedAlert) bool {
-	a, found := p.byFingerprint[tracked.fingerprint]
-	return found && a.StartsAt == tracked.startsAt
+	a, found := p.byFingerprint[tracked.Fingerprint]
+	return found && a.StartsAt == tracked.StartsAt
 }
 
 // convertAlertToEdit turns a post into an edit of the message at pos. An edit that reports new alerts
@@ -452,15 +452,15 @@ func (st *state) trackAlerts(send *sendCmd, id parley.MessageID) {
 	messages := st.alerts.of(post.webhook)
 	before := costOfAlerts(messages)
 	if post.previous == nil || post.previous.id != id {
-		messages = append(messages, &alertMessage{id: id, webhook: post.webhook, paged: post.page})
+		messages = append(messages, &alertMessage{id: id, Webhook: post.webhook, Paged: post.page})
 	}
 	for _, m := range messages {
 		changed := st.updatePaged(m, post)
 		if m.id == id {
 			listed := post.listed()
-			changed = changed || m.group != post.group || !slices.Equal(m.listed, listed)
-			m.group, m.listed = post.group, listed
-		} else if slices.ContainsFunc(m.listed, post.lists) {
+			changed = changed || m.Group != post.group || !slices.Equal(m.Listed, listed)
+			m.Group, m.Listed = post.group, listed
+		} else if slices.ContainsFunc(m.Listed, post.lists) {
 			st.handOverAlerts(m, send)
 			changed = true
 		}
@@ -506,19 +506,19 @@ func (st *state) resolvePages(post *alertPost) (ended []*urgentMessage) {
 // updatePaged applies a post to the alerts for which a message has paged, and reports whether any has
 // changed. If none of them fires any more, the message is resolved.
 func (st *state) updatePaged(m *alertMessage, post *alertPost) (changed bool) {
-	for i := range m.paged {
-		paged := &m.paged[i]
-		a := post.byFingerprint[paged.fingerprint]
+	for i := range m.Paged {
+		paged := &m.Paged[i]
+		a := post.byFingerprint[paged.Fingerprint]
 		switch {
 		case a.State == parley.AlertStateResolved:
 			if paged.isFiring() && !endsBefore(a, *paged) {
-				paged.resolved, changed = true, true
+				paged.Resolved, changed = true, true
 			}
-		case paged.resolved && post.listsOutage(*paged) && st.isOpen(m): // the end was reported by mistake
-			paged.resolved, changed = false, true
+		case paged.Resolved && post.listsOutage(*paged) && st.isOpen(m): // the end was reported by mistake
+			paged.Resolved, changed = false, true
 		}
 	}
-	if changed && !anyFiring(m.paged) {
+	if changed && !anyFiring(m.Paged) {
 		st.endUrgent(m.id, parley.Outcome{State: parley.UrgentResolved})
 	}
 	return changed
@@ -526,12 +526,12 @@ func (st *state) updatePaged(m *alertMessage, post *alertPost) (changed bool) {
 
 // handOverAlerts takes the alerts that a post lists from a message that does not show that post.
 func (st *state) handOverAlerts(m *alertMessage, send *sendCmd) {
-	wasFiring := anyFiring(m.listed)
-	m.listed = slices.Clone(slices.DeleteFunc(m.listed, send.alerts.lists)) // frees the spare capacity
-	if !wasFiring || anyFiring(m.listed) && m != send.alerts.previous {
+	wasFiring := anyFiring(m.Listed)
+	m.Listed = slices.Clone(slices.DeleteFunc(m.Listed, send.alerts.lists)) // frees the spare capacity
+	if !wasFiring || anyFiring(m.Listed) && m != send.alerts.previous {
 		return
 	}
-	m.listed = nil
+	m.Listed = nil
 	as := send.as
 	st.followUp(func(pos uint64) { st.markContinued(m.id, origin{as: as, pos: pos}) })
 }
@@ -583,8 +583,8 @@ func (st *state) markContinued(id parley.MessageID, from origin) {
 // confirmation counts also after the urgent message has ended.
 func (st *state) confirmAlerts(confirmation *sendCmd) {
 	id, _ := parley.ParseMessageID(confirmation.attributes().Get(parley.AttrRe))
-	if m := st.alerts.find(confirmation.to, id); m != nil && !m.confirmed {
-		m.confirmed = true
+	if m := st.alerts.find(confirmation.to, id); m != nil && !m.Confirmed {
+		m.Confirmed = true
 		st.putAlertMessage(m)
 	}
 }

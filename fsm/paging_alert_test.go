@@ -94,7 +94,7 @@ func (m *monitoring) confirm(i int) {
 }
 
 func (m *monitoring) isOpen(id parley.MessageID) bool {
-	return m.f.st.isOpen(&alertMessage{id: id, paged: make([]trackedAlert, 1)})
+	return m.f.st.isOpen(&alertMessage{id: id, Paged: make([]trackedAlert, 1)})
 }
 
 // shows checks the messages of the room. Each is its text, followed by "red" if it is shown as firing,

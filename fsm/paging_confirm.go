@@ -93,7 +93,7 @@ func (st *state) signConfirmLink(claim []byte) []byte {
 // have added the device. Queries call it too, so it must not use st.login.
 func (st *state) mayConfirmByLink(user string) bool {
 	devices := st.profiles.of[user].deviceItems()
-	return st.ticketKey != "" && len(devices) > 0 && !devices[0].device.unprotected && !st.disabled[user]
+	return st.ticketKey != "" && len(devices) > 0 && !devices[0].device.Unprotected && !st.disabled[user]
 }
 
 // ConfirmSecret returns the secret with which a device of a user can confirm an urgent message; see
@@ -107,7 +107,7 @@ func (f *FSM) ConfirmSecret(user, key string, id parley.MessageID) string {
 		return ""
 	}
 	claim := binary.BigEndian.AppendUint64(nil, uint64(id))
-	claim = binary.BigEndian.AppendUint64(claim, d.added)
+	claim = binary.BigEndian.AppendUint64(claim, d.Added)
 	claim = append(claim, user...)
 	return base64.RawURLEncoding.EncodeToString(append(f.st.signConfirmLink(claim), claim...))
 }
@@ -126,7 +126,7 @@ func (st *state) openConfirmLink(secret parley.Secret) (user string, id parley.M
 		return "", 0, false
 	}
 	for _, it := range st.profiles.of[user].deviceItems() {
-		if it.device.added == added {
+		if it.device.Added == added {
 			return user, id, true
 		}
 	}

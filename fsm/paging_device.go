@@ -14,16 +14,16 @@ import (
 // deviceState is what the cluster knows about a device, beside the profile item that describes it.
 // A stored deviceState never changes; see [state.putDevice].
 type deviceState struct {
-	host    string         // of its endpoint, as the leader has parsed it
-	added   uint64         // position of the command that added it; tells it from an earlier device with its ID
-	created int64          // time of that command, in Unix nanoseconds
-	token   parley.TokenID // the token that added it, or 0
-	// unprotected is true if its owner has no password. That never changes: the first one removes all devices.
-	unprotected bool
+	Host    string         // of its endpoint, as the leader has parsed it
+	Added   uint64         // position of the command that added it; tells it from an earlier device with its ID
+	Created int64          // time of that command, in Unix nanoseconds
+	Token   parley.TokenID // the token that added it, or 0
+	// Unprotected is true if its owner has no password. That never changes: the first one removes all devices.
+	Unprotected bool
 
-	failingSince int64  // in Unix nanoseconds; 0 unless it is failing
-	problem      string // why the last attempt failed, such as "404 Not Found"
-	restsUntil   int64  // in Unix nanoseconds; the leader sends it nothing before then
+	FailingSince int64  // in Unix nanoseconds; 0 unless it is failing
+	Problem      string // why the last attempt failed, such as "404 Not Found"
+	RestsUntil   int64  // in Unix nanoseconds; the leader sends it nothing before then
 }
 
 const (
@@ -32,26 +32,26 @@ const (
 )
 
 func (d *deviceState) append(dst []byte) []byte {
-	dst = appendString(dst, d.host)
-	dst = binary.AppendUvarint(dst, d.added)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(d.created))
-	dst = binary.AppendUvarint(dst, uint64(d.token))
-	dst = appendBool(dst, d.unprotected)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(d.failingSince))
-	dst = appendString(dst, d.problem)
-	return binary.BigEndian.AppendUint64(dst, uint64(d.restsUntil))
+	dst = appendString(dst, d.Host)
+	dst = binary.AppendUvarint(dst, d.Added)
+	dst = binary.BigEndian.AppendUint64(dst, uint64(d.Created))
+	dst = binary.AppendUvarint(dst, uint64(d.Token))
+	dst = appendBool(dst, d.Unprotected)
+	dst = binary.BigEndian.AppendUint64(dst, uint64(d.FailingSince))
+	dst = appendString(dst, d.Problem)
+	return binary.BigEndian.AppendUint64(dst, uint64(d.RestsUntil))
 }
 
 func readDeviceState(r *reader) *deviceState {
 	return &deviceState{
-		host:         r.string(maxDeviceHost),
-		added:        r.uvarint(),
-		created:      r.int64(),
-		token:        parley.TokenID(r.uvarint()),
-		unprotected:  r.bool(),
-		failingSince: r.int64(),
-		problem:      r.string(maxDeviceProblem),
-		restsUntil:   r.int64(),
+		Host:         r.string(maxDeviceHost),
+		Added:        r.uvarint(),
+		Created:      r.int64(),
+		Token:        parley.TokenID(r.uvarint()),
+		Unprotected:  r.bool(),
+		FailingSince: r.int64(),
+		Problem:      r.string(maxDeviceProblem),
+		RestsUntil:   r.int64(),
 	}
 }
 
@@ -62,7 +62,7 @@ func (it profileItem) isDevice() bool { return strings.HasPrefix(it.key, parley.
 func (it profileItem) deviceID() string { return strings.TrimPrefix(it.key, parley.ItemDevice) }
 
 // isFailing reports whether the device that the item registers is known to fail.
-func (it profileItem) isFailing() bool { return it.device.failingSince != 0 }
+func (it profileItem) isFailing() bool { return it.device.FailingSince != 0 }
 
 // deviceItems returns the items that register devices. The slice is valid until the profile changes.
 func (p profile) deviceItems() []profileItem {
@@ -91,8 +91,8 @@ func (st *state) putDevice(user string, it profileItem, d deviceState) {
 // policy allows.
 func (st *state) hasWorkingDevice(user string) bool {
 	return slices.ContainsFunc(st.profiles.of[user].deviceItems(), func(it profileItem) bool {
-		lockedOut := it.device.unprotected && st.policy.Auth == parley.AuthRequired
-		return !it.isFailing() && !lockedOut && st.policy.PushHosts.Service(it.device.host) != ""
+		lockedOut := it.device.Unprotected && st.policy.Auth == parley.AuthRequired
+		return !it.isFailing() && !lockedOut && st.policy.PushHosts.Service(it.device.Host) != ""
 	})
 }
 
@@ -104,7 +104,7 @@ func (st *state) devicesFailingSince(user string) time.Time {
 		if !it.isFailing() {
 			return time.Time{}
 		}
-		since = max(since, it.device.failingSince)
+		since = max(since, it.device.FailingSince)
 	}
 	return timeOf(since)
 }
@@ -120,7 +120,7 @@ func (st *state) dropDevices(user string) {
 // dropDevicesOf removes the devices that a user has added with a token.
 func (st *state) dropDevicesOf(user string, t token) {
 	for _, it := range slices.Clone(st.profiles.of[user].deviceItems()) {
-		if it.device.token == t.hash.ID() {
+		if it.device.Token == t.hash.ID() {
 			st.dropItem(user, it.key)
 		}
 	}
@@ -152,15 +152,15 @@ func (r *DeviceReport) apply(st *state) {
 			"is failing (%s), so you may miss urgent messages. Test it in the web client, or with 'parley notify test'.", r.Problem))
 	}
 	d := *it.device
-	d.problem = r.Problem
-	d.restsUntil = 0
+	d.Problem = r.Problem
+	d.RestsUntil = 0
 	if r.Rest > 0 {
-		d.restsUntil = st.now + int64(r.Rest)
+		d.RestsUntil = st.now + int64(r.Rest)
 	}
 	if r.Problem == "" {
-		d.failingSince = 0
+		d.FailingSince = 0
 	} else {
-		d.failingSince = cmp.Or(d.failingSince, st.now)
+		d.FailingSince = cmp.Or(d.FailingSince, st.now)
 	}
 	st.putDevice(r.User, it, d)
 }
@@ -168,7 +168,7 @@ func (r *DeviceReport) apply(st *state) {
 // tellAboutDevice sends a notice to the owner of a device. Like any message, it notifies the owner's
 // devices.
 func (st *state) tellAboutDevice(user string, it profileItem, what string) {
-	st.postNotice(notice{to: user, text: fmt.Sprintf("Your device %s at %s %s", it.deviceID(), it.device.host, what)})
+	st.postNotice(notice{to: user, text: fmt.Sprintf("Your device %s at %s %s", it.deviceID(), it.device.Host, what)})
 }
 
 // Device is a user's device, as the leader needs it to send notifications.
@@ -215,9 +215,9 @@ func (st *state) publicDevice(user string, it profileItem) Device {
 		Item:         Item{it.key, it.value},
 		User:         user,
 		Incarnation:  st.directory.get(user).incarnation,
-		FailingSince: timeOf(it.device.failingSince),
-		Problem:      it.device.problem,
-		RestsUntil:   timeOf(it.device.restsUntil),
+		FailingSince: timeOf(it.device.FailingSince),
+		Problem:      it.device.Problem,
+		RestsUntil:   timeOf(it.device.RestsUntil),
 	}
 }
 
@@ -244,10 +244,10 @@ func (st *state) deviceStatus(it profileItem) parley.DeviceStatus {
 		ID:           it.deviceID(),
 		Label:        d.Label,
 		Service:      d.Service(),
-		Host:         it.device.host,
-		Token:        it.device.token,
-		FailingSince: timeOf(it.device.failingSince),
-		Problem:      it.device.problem,
+		Host:         it.device.Host,
+		Token:        it.device.Token,
+		FailingSince: timeOf(it.device.FailingSince),
+		Problem:      it.device.Problem,
 	}
 	if st.policy.PushHosts.Service(status.Host) == "" {
 		status.Problem = "the policy does not allow its host"

@@ -65,7 +65,7 @@ func memberKey(room, user string) string { return prefixMember + room + "\x00" +
 // putRoom stores a room's record, which has everything but its members and messages.
 func (st *state) putRoom(name string, r *room) {
 	payload := appendString(appendSettings(nil, r.settings), r.onCall)
-	for _, v := range [...]uint64{uint64(r.creator), r.evicted.hour, r.evicted.fraction, uint64(r.created)} {
+	for _, v := range [...]uint64{uint64(r.creator), r.evicted.Hour, r.evicted.Fraction, uint64(r.created)} {
 		payload = binary.AppendUvarint(payload, v)
 	}
 	st.setRecord(roomKey(name), string(payload))
@@ -103,7 +103,7 @@ func (c *contents) roomRecord(key, payload string) bool {
 		known.settings = readSettings(&r)
 		known.onCall = strings.Clone(r.string(maxName))
 		known.creator = parley.Incarnation(r.uvarint())
-		known.evicted = hourlyEviction{hour: r.uvarint(), fraction: r.uvarint()}
+		known.evicted = hourlyEviction{Hour: r.uvarint(), Fraction: r.uvarint()}
 		known.created = int64(r.uvarint())
 		c.roomsCreated[known.creator]++
 		return strings.HasPrefix(key, prefixRoom) && r.done()

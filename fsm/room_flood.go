@@ -54,8 +54,8 @@ const (
 
 // hourlyEviction counts how much of a room's history new members have evicted in one clock hour.
 type hourlyEviction struct {
-	hour     uint64 // in hours since the Unix epoch
-	fraction uint64 // in units of 1/wholeRoom
+	Hour     uint64 // in hours since the Unix epoch
+	Fraction uint64 // in units of 1/wholeRoom
 }
 
 // wholeRoom is 1 in the fixed-point fractions that measure parts of a room's history.
@@ -181,8 +181,8 @@ func (st *state) planEviction(send *sendCmd, box *mailbox, r *room, evict, befor
 	messages, bytes := st.sizeWithoutEdits(box, history)
 	lostMessages, lostBytes := st.sizeWithoutEdits(box, lost)
 	fraction := max(roomFraction(lostMessages, messages), roomFraction(lostBytes, bytes))
-	if r.evicted.hour == st.hour() {
-		fraction += r.evicted.fraction
+	if r.evicted.Hour == st.hour() {
+		fraction += r.evicted.Fraction
 	}
 	if quota := send.as.evictionQuota(messages); fraction > roomFraction(quota, messages) {
 		return r.evicted, refusedNewMemberEvictionLimit.withValue(quota)
