@@ -46,28 +46,17 @@ func inviteKey(id parley.TokenID) string {
 	return string(binary.BigEndian.AppendUint64([]byte(prefixInvite), uint64(id)))
 }
 
-func (l link) append(dst []byte) []byte {
-	dst = append(dst, l.Hash[:]...)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(l.Expires))
-	return appendString(dst, l.Creator)
-}
-
-func readLink(r *reader) (l link) {
-	copy(l.Hash[:], r.bytes(uint64(len(l.Hash))))
-	l.Expires = r.int64()
-	l.Creator = r.string(maxName)
-	if l.Expires < 0 {
-		r.fail()
-	}
-	return l
-}
+func (l link) isValid() bool { return l.Expires >= 0 && len(l.Creator) <= maxName }
 
 // inviteRecord loads an invitation from a checkpoint, and reports whether it is well-formed.
-func (c *contents) inviteRecord(key, payload string) bool {
-	r := reader{s: payload}
-	v := invite{link: readLink(&r), Uses: uint32(r.uvarintAtMost(math.MaxUint32)), Administrator: r.bool()}
-	c.invitations[v.Hash.ID()] = v
-	return r.done() && v.Uses > 0 && key == inviteKey(v.Hash.ID())
+func (v *verifier) inviteRecord(key, payload string) bool {
+	v.found.invites++
+	var stored invite
+	if !decodeRecord(payload, &stored) {
+		return false
+	}
+	v.invitations[stored.Hash.ID()] = stored
+	return stored.isValid() && stored.Uses > 0 && key == inviteKey(stored.Hash.ID())
 }
 
 // newLink returns a link that expires after lifetime nanoseconds, or never if that is 0.
@@ -90,7 +79,7 @@ func (st *state) putInvite(v invite) {
 	delete(st.invitations, id)
 	if v.Uses > 0 {
 		st.invitations[id] = v
-		payload = string(appendBool(binary.AppendUvarint(v.append(nil), uint64(v.Uses)), v.Administrator))
+		payload = encodeRecord(v)
 	}
 	st.invites = uint64(len(st.invitations))
 	st.setRecord(inviteKey(id), payload)

@@ -55,6 +55,25 @@ func (l *login) append(dst []byte) []byte {
 	return dst
 }
 
+// loginRecord indexes a login of a checkpoint, and reports whether it is well-formed. The login
+// itself stays on disk.
+func (v *verifier) loginRecord(key, payload string) bool {
+	name := strings.TrimPrefix(key, prefixLogin)
+	l, ok := readLogin(payload)
+	if !isRoom(name) {
+		v.found.accounts++
+		ok = ok && (l.verifier != "" || l.disabled && len(l.tokens) == 0)
+	}
+	if l.disabled {
+		v.disabled[name] = true
+	}
+	if l.administrator {
+		v.administrators[name] = true
+	}
+	box := v.directory.get(name)
+	return ok && box != nil && box.incarnation == l.incarnation
+}
+
 func readLogin(payload string) (*login, bool) {
 	r := reader{s: payload}
 	l := &login{

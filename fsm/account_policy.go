@@ -1,63 +1,17 @@
 package fsm
 
 import (
-	"encoding/binary"
-	"math"
-	"strings"
-	"time"
-
 	"github.com/parley-chat/parley/api/parley"
 )
 
-// policyMeta is the checkpoint's record of cluster-wide authentication state.
-type policyMeta struct {
-	policy    parley.Policy // as it was set, without defaults filled in
-	accounts  uint64        // number of users who have a password or are disabled
-	invites   uint64        // number of stored invitations
-	ticketKey string        // key that signs login tickets; "" until the first leader sets it
+// policyRecord loads the policy from a checkpoint, and reports whether it is well-formed.
+func (c *contents) policyRecord(payload string) bool {
+	return decodeRecord(payload, &c.policy) && isPolicyInRange(c.policy) && len(c.policy.PushHosts) <= parley.MaxPushHosts
 }
 
-func (m *policyMeta) append(dst []byte) []byte {
-	dst = appendPolicy(dst, m.policy)
-	dst = binary.AppendUvarint(dst, m.accounts)
-	dst = binary.AppendUvarint(dst, m.invites)
-	return appendString(dst, m.ticketKey)
-}
-
-func readPolicyMeta(payload string) (m policyMeta, ok bool) {
-	r := reader{s: payload}
-	m.policy = readPolicy(&r)
-	m.accounts = r.uvarint()
-	m.invites = r.uvarint()
-	m.ticketKey = r.string(maxNodeText)
-	return m, r.done()
-}
-
-func appendPolicy(dst []byte, p parley.Policy) []byte {
-	dst = append(dst, byte(p.Auth), byte(p.Registration))
-	dst = appendString(dst, string(p.PushHosts))
-	dst = appendBool(dst, p.PushText)
-	for _, limit := range [...]int64{p.FileSize, p.FilesPerUser, p.Files, int64(p.StaleAge)} {
-		dst = binary.AppendUvarint(dst, uint64(limit))
-	}
-	dst = binary.AppendUvarint(dst, uint64(p.Tokens))
-	return binary.AppendUvarint(dst, uint64(p.Invites))
-}
-
-func readPolicy(r *reader) parley.Policy {
-	p := parley.Policy{Auth: parley.AuthMode(r.byte()), Registration: parley.RegistrationMode(r.byte())}
-	p.PushHosts = parley.PushHosts(strings.Clone(r.string(parley.MaxPushHosts)))
-	p.PushText = r.bool()
-	p.FileSize = int64(r.uvarint())
-	p.FilesPerUser = int64(r.uvarint())
-	p.Files = int64(r.uvarint())
-	p.StaleAge = time.Duration(r.uvarint())
-	p.Tokens = uint32(r.uvarintAtMost(maxTokens))
-	p.Invites = uint32(r.uvarintAtMost(math.MaxUint32))
-	if p.Auth > parley.AuthRequired || p.Registration > parley.RegistrationInvite {
-		r.fail() // an unknown mode, which only a newer binary can have written
-	}
-	return p
+// isPolicyInRange reports whether this binary knows a policy's modes, and supports its number of tokens.
+func isPolicyInRange(p parley.Policy) bool {
+	return p.Auth <= parley.AuthRequired && p.Registration <= parley.RegistrationInvite && p.Tokens <= maxTokens
 }
 
 // setPolicyCmd changes some settings of the policy of the cluster.
@@ -65,7 +19,7 @@ type setPolicyCmd struct{ parley.SetPolicy }
 
 func (c *setPolicyCmd) check(actor) reply {
 	switch p := c.Change.Apply(parley.Policy{}); {
-	case p.Auth > parley.AuthRequired || p.Registration > parley.RegistrationInvite || p.Tokens > maxTokens:
+	case !isPolicyInRange(p):
 		return refusedBadPolicy
 	case !p.PushHosts.Valid():
 		return refusedBadPolicyPushHosts
@@ -118,9 +72,20 @@ type setTicketKeyCmd struct {
 
 func (c *setTicketKeyCmd) apply(st *state, _ origin) reply {
 	if st.ticketKey == "" {
-		st.ticketKey = c.TicketKey
+		st.putTicketKey(c.TicketKey)
 	}
 	return reply{}
+}
+
+// putTicketKey stores the key for login tickets, or deletes it if key is empty.
+func (st *state) putTicketKey(key string) {
+	st.ticketKey = key
+	st.setRecord(keyTicketKey, key)
+}
+
+func (c *contents) ticketKeyRecord(payload string) bool {
+	c.ticketKey = payload
+	return len(payload) <= maxNodeText
 }
 
 // Policy returns the cluster's current policy, with defaults filled in.

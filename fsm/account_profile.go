@@ -112,7 +112,7 @@ func (it profileItem) payload() string {
 	if it.device == nil {
 		return it.value
 	}
-	return string(appendString(it.device.append(nil), it.value))
+	return encodeRecord(storedDevice{*it.device, it.value})
 }
 
 func (st *state) dropItem(user, key string) {
@@ -133,12 +133,11 @@ func (c *contents) profileRecord(key, payload string) bool {
 	user, item, _ := strings.Cut(key[1:], "\x00")
 	it := profileItem{key: item, value: payload}
 	if it.isDevice() {
-		r := reader{s: payload}
-		it.device = readDeviceState(&r)
-		it.value = r.string(maxProfile)
-		if !r.done() {
+		var d storedDevice
+		if !decodeRecord(payload, &d) || !d.isValid() {
 			return false
 		}
+		it.device, it.value = &d.deviceState, d.Value
 	}
 	c.profiles.set(user, it)
 	return c.directory.get(user) != nil && item != "" && it.value != ""

@@ -17,15 +17,18 @@ type reset struct {
 
 // resetRecord loads a reset link from a checkpoint, and reports whether it is well-formed.
 func (c *contents) resetRecord(key, payload string) bool {
-	r := reader{s: payload}
+	var r reset
+	if !decodeRecord(payload, &r) {
+		return false
+	}
 	user := strings.TrimPrefix(key, prefixReset)
-	c.resets[user] = reset{link: readLink(&r), Begun: r.bool(), Announced: r.bool()}
-	return r.done() && c.directory.get(user) != nil
+	c.resets[user] = r
+	return r.isValid() && c.directory.get(user) != nil
 }
 
 func (st *state) putReset(user string, r reset) {
 	st.resets[strings.Clone(user)] = r
-	st.setRecord(prefixReset+user, string(appendBool(appendBool(r.append(nil), r.Begun), r.Announced)))
+	st.setRecord(prefixReset+user, encodeRecord(r))
 }
 
 // dropReset deletes the reset link for a user, if there is one.

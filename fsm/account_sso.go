@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"cmp"
-	"encoding/binary"
 	"maps"
 	"slices"
 	"strings"
@@ -42,38 +41,21 @@ type ssoIdentity struct {
 
 func (l ssoIdentity) isReservation() bool { return l.Person == person{} }
 
-func (l ssoIdentity) append(dst []byte) []byte {
-	dst = appendString(dst, l.Person.Issuer)
-	dst = appendString(dst, l.Person.Subject)
-	dst = appendString(dst, l.Address)
-	dst = binary.AppendUvarint(dst, l.Pos)
-	return binary.BigEndian.AppendUint64(dst, uint64(l.Created))
+func (l ssoIdentity) isValid() bool {
+	return len(l.Person.Issuer) <= parley.MaxProviderText && len(l.Person.Subject) <= parley.MaxSubject &&
+		len(l.Address) <= parley.MaxAddress
 }
 
 // ssoIdentityRecord loads a link from a checkpoint, and reports whether it is well-formed.
 func (c *contents) ssoIdentityRecord(key, payload string) bool {
-	r := reader{s: payload}
-	user := strings.TrimPrefix(key, prefixSSOIdentity)
-	l := ssoIdentity{
-		Person:  person{Issuer: r.string(parley.MaxProviderText), Subject: r.string(parley.MaxSubject)},
-		Address: r.string(parley.MaxAddress),
-		Pos:     r.uvarint(),
-		Created: r.int64(),
+	var l ssoIdentity
+	if !decodeRecord(payload, &l) {
+		return false
 	}
+	user := strings.TrimPrefix(key, prefixSSOIdentity)
 	isUnique := c.sso.byPerson[l.Person] == "" && (!l.isReservation() || c.sso.reserved[l.Address] == "")
 	c.sso.set(user, l)
-	return r.done() && isUnique && c.directory.get(user) != nil
-}
-
-// keySSO is the key in bucketRecords of the encoded [parley.SSOSettings].
-const keySSO = "sso"
-
-func appendSSOSettings(dst []byte, s parley.SSOSettings) []byte {
-	for _, text := range providerTexts(s.Provider) {
-		dst = appendString(dst, text)
-	}
-	dst = binary.AppendUvarint(dst, s.Setup)
-	return binary.BigEndian.AppendUint64(dst, uint64(stampOf(s.Synced)))
+	return l.isValid() && isUnique && c.directory.get(user) != nil
 }
 
 func providerTexts(p parley.SSOProvider) []string {
@@ -82,19 +64,8 @@ func providerTexts(p parley.SSOProvider) []string {
 
 // ssoRecord loads the record keySSO, and reports whether it is well-formed.
 func (c *contents) ssoRecord(payload string) bool {
-	r := reader{s: payload}
-	c.sso.settings = parley.SSOSettings{
-		Provider: parley.SSOProvider{
-			Name:         r.string(parley.MaxProviderText),
-			Issuer:       r.string(parley.MaxProviderText),
-			ClientID:     r.string(parley.MaxProviderText),
-			ClientSecret: parley.Secret(r.string(parley.MaxProviderText)),
-			Group:        r.string(parley.MaxProviderText),
-		},
-		Setup:  r.uvarint(),
-		Synced: timeOf(r.int64()),
-	}
-	return r.done()
+	s := &c.sso.settings
+	return decodeRecord(payload, s) && allFit(parley.MaxProviderText, providerTexts(s.Provider)...)
 }
 
 // turnedOff returns the settings with single sign-on off, and without the secret. The rest stays, so
@@ -106,7 +77,7 @@ func turnedOff(s parley.SSOSettings) parley.SSOSettings {
 
 func (st *state) putSSOSettings(s parley.SSOSettings) {
 	st.sso.settings = s
-	st.setAccountRecord(keySSO, string(appendSSOSettings(nil, s)))
+	st.setAccountRecord(keySSO, encodeRecord(s))
 }
 
 // set stores a user's link in memory. It retains the strings.
@@ -134,7 +105,7 @@ func (c *sso) remove(user string) bool {
 func (st *state) putSSOIdentity(user string, l ssoIdentity) {
 	if st.sso.identities[user] != l {
 		st.sso.set(strings.Clone(user), l)
-		st.setAccountRecord(prefixSSOIdentity+user, string(l.append(nil)))
+		st.setAccountRecord(prefixSSOIdentity+user, encodeRecord(l))
 	}
 }
 

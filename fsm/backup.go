@@ -126,34 +126,23 @@ func writeBackup(out io.Writer, path string, tx *bbolt.Tx, since BackupSummary, 
 	}
 	w.write([]byte(backupMagic))
 	w.write(backupHeader{
-		Version:  meta.version,
+		Version:  meta.loadedVersion,
 		Index:    meta.index,
 		Time:     meta.now,
 		Base:     since.Sum,
 		BaseTime: since.Head.Time,
 	})
 	files := make(fileSet)
-	// Leave out the ticket key: with it, anybody who reads the backup could log in to the running
-	// cluster as any user. A restored cluster generates a new key anyway.
-	meta.ticketKey = ""
-	meta.Admissions = nil // an unused join token would let the reader add a node to the running cluster
 	err = walkTx(path, tx, func(b bucket, key, value []byte) error {
-		if b.seed == bucketRecords.seed && string(key) == keyCertificates {
-			return nil // its private keys would let the reader pose as the running cluster
+		payload, err := b.open(key, value)
+		if err != nil {
+			return err
 		}
-		if b.seed == bucketRecords.seed && string(key) == keySSO {
-			if err := meta.value(b, key, value); err != nil {
-				return err
-			}
-			// With the client's secret, the reader could pose as the cluster to the provider.
-			value = b.seal(key, appendSSOSettings(make([]byte, checksumLen), turnedOff(meta.sso.settings)))
+		kept, err := applyBackupRule(b, key, payload)
+		if err != nil || kept == nil {
+			return err
 		}
-		if b.seed == bucketMeta.seed && bytes.Equal(key, keyJoin) {
-			value = b.seal(key, meta.joinMeta.append(make([]byte, checksumLen)))
-		}
-		if b.seed == bucketMeta.seed && bytes.Equal(key, keyPolicy) {
-			value = b.seal(key, meta.policyMeta.append(make([]byte, checksumLen)))
-		}
+		value = b.seal(key, append(make([]byte, checksumLen), kept...))
 		return cmp.Or(files.add(b, key, value), w.add(b, key, value))
 	})
 	if err != nil {
@@ -169,6 +158,19 @@ func writeBackup(out io.Writer, path string, tx *bbolt.Tx, since BackupSummary, 
 	}
 	_, err = out.Write(sum.Sum(nil))
 	return err
+}
+
+// applyBackupRule returns the payload that a backup gets for a record, or nil if it gets none.
+func applyBackupRule(b bucket, key, payload []byte) ([]byte, error) {
+	t, err := findRecordType(b, key)
+	if err != nil {
+		return nil, err
+	}
+	kept, ok := t.backup(payload)
+	if !ok {
+		return nil, b.malformed(key)
+	}
+	return kept, nil
 }
 
 // walkTx calls visit with every record of the checkpoint as of a transaction. It reads the file

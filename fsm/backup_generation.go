@@ -97,7 +97,7 @@ func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bo
 	}
 	clear(st.mutableNodes())
 	st.keepOnlyKey(string(server.ID), index)
-	st.ticketKey = "" // invalidates all tickets; the first leader sets a new key
+	st.putTicketKey("") // invalidates all tickets; the first leader sets a new key
 	st.now = now.UnixNano()
 	st.generation = index
 	conf := raft.Configuration{Servers: []raft.Server{server}}

@@ -255,7 +255,7 @@ func (c BackupSet) Verify(found func(parley.Message)) (BackupInfo, error) {
 	info := BackupInfo{
 		Time:      time.Unix(0, v.now).UTC(),
 		Users:     v.mailboxes - uint64(len(v.rooms)) - v.dmIndex.count,
-		Version:   v.version,
+		Version:   v.loadedVersion,
 		Files:     v.files.list(),
 		directory: v.directory,
 	}

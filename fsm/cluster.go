@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"encoding/binary"
 	"maps"
 	"slices"
 	"strings"
@@ -17,27 +16,25 @@ import (
 //   - A join token admits one key under one name, and a key that was removed is never admitted again.
 //   - The version of the state never decreases.
 
-// appendNode appends the encoding of a node, without the ID, which is the record's key.
-func appendNode(dst []byte, n parley.Node) []byte {
-	for _, text := range [...]string{n.Server, n.Client, n.Peer, n.BinaryVersion} {
-		dst = appendString(dst, text)
-	}
-	return binary.AppendUvarint(dst, n.MaxVersion)
+// storedNode has the fields of a [parley.Node] that are replicated.
+type storedNode struct {
+	ID, Server, Client, Peer, BinaryVersion string
+	MaxVersion                              uint64
 }
 
-func readNode(id string, r *reader) parley.Node {
-	return parley.Node{
-		ID:            id,
-		Server:        r.string(maxNodeText),
-		Client:        r.string(maxNodeText),
-		Peer:          r.string(maxNodeText),
-		BinaryVersion: r.string(maxNodeText),
-		MaxVersion:    r.uvarint(),
+// nodeRecord loads a node from a checkpoint, and reports whether it is well-formed.
+func (v *verifier) nodeRecord(key, payload []byte) bool {
+	v.found.nodes++
+	var n storedNode
+	if !decodeRecord(string(payload), &n) {
+		return false
 	}
+	v.nodes[n.ID] = n
+	return n.ID == string(key) && allFit(maxNodeText, n.Server, n.Client, n.Peer, n.BinaryVersion)
 }
 
 // mutableNodes returns the table of nodes for modification. The table is copy-on-write.
-func (st *state) mutableNodes() map[string]parley.Node {
+func (st *state) mutableNodes() map[string]storedNode {
 	if st.active.nodes == nil {
 		st.nodes = maps.Clone(st.nodes) // a checkpoint may still be writing the older delta's map
 		st.active.nodes = st.nodes
@@ -53,8 +50,7 @@ const maxNodeText = 255
 // checkpoint's format. If required is empty or any string is too long, it appends a refusal with
 // CodeBadRequest instead.
 func (b *Batch) addNodeCommand(c command, required string, optional ...string) {
-	tooLong := func(text string) bool { return len(text) > maxNodeText }
-	if required == "" || tooLong(required) || slices.ContainsFunc(optional, tooLong) {
+	if required == "" || len(required) > maxNodeText || !allFit(maxNodeText, optional...) {
 		c = &refusalCmd{Code: parley.CodeBadRequest}
 	}
 	b.addLeaderCommand(c)
@@ -67,18 +63,11 @@ func (b *Batch) AddSetNode(n parley.Node) {
 	b.addNodeCommand(c, c.ID, c.Server, c.Client, c.Peer, c.BinaryVersion)
 }
 
-// setNodeCmd has the fields of a [parley.Node] that are replicated.
-type setNodeCmd struct {
-	ID, Server, Client, Peer, BinaryVersion string
-	MaxVersion                              uint64
-}
+type setNodeCmd storedNode
 
 func (c *setNodeCmd) apply(st *state, from origin) reply {
 	st.nodesChanged = from.index()
-	st.mutableNodes()[c.ID] = parley.Node{
-		ID: c.ID, Server: c.Server, Client: c.Client, Peer: c.Peer,
-		BinaryVersion: c.BinaryVersion, MaxVersion: c.MaxVersion,
-	}
+	st.mutableNodes()[c.ID] = storedNode(*c)
 	return reply{}
 }
 
@@ -97,7 +86,13 @@ func (c *removeNodeCmd) apply(st *state, _ origin) reply {
 func (f *FSM) Nodes() []parley.Node {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	nodes := slices.AppendSeq(make([]parley.Node, 0, len(f.st.nodes)), maps.Values(f.st.nodes))
+	nodes := make([]parley.Node, 0, len(f.st.nodes))
+	for _, n := range f.st.nodes {
+		nodes = append(nodes, parley.Node{
+			ID: n.ID, Server: n.Server, Client: n.Client, Peer: n.Peer,
+			BinaryVersion: n.BinaryVersion, MaxVersion: n.MaxVersion,
+		})
+	}
 	slices.SortFunc(nodes, func(a, b parley.Node) int { return strings.Compare(a.ID, b.ID) })
 	return nodes
 }

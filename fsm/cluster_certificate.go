@@ -8,9 +8,6 @@ import (
 	"github.com/parley-chat/parley/internal/codec"
 )
 
-// keyCertificates is the key in bucketRecords of the encoded [Certificates]. Backups omit it.
-const keyCertificates = "tls"
-
 // maxRetired is the maximum length of Certificates.Previous and of Certificates.ExposedAccounts. The
 // oldest element gives way.
 const maxRetired = 16
@@ -76,12 +73,7 @@ func (f *FSM) Certificates() Certificates {
 
 // storeCertificates records a change of st.certificates for the next checkpoint.
 func (st *state) storeCertificates() {
-	payload, err := codec.Marshal(&st.certificates)
-	if err != nil {
-		st.err = err
-		return
-	}
-	st.setRecord(keyCertificates, string(payload))
+	st.setRecord(keyCertificates, encodeRecord(&st.certificates))
 }
 
 // exposeCertificates marks all private keys as known to a removed node. That includes those of
@@ -111,7 +103,7 @@ func appendRetired[T any](list []T, v T) []T {
 
 // certificatesRecord loads the record keyCertificates, and reports whether it is well-formed.
 func (v *verifier) certificatesRecord(payload string) bool {
-	return codec.Entries.Unmarshal([]byte(payload), &v.certificates) == nil
+	return decodeRecord(payload, &v.certificates)
 }
 
 // The commands that change [Certificates]. Those with a revision are a compare-and-swap: their result

@@ -1,21 +1,21 @@
 package fsm
 
 import (
-	"encoding/binary"
 	"errors"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/parley-chat/parley/internal/codec"
 	"github.com/parley-chat/parley/internal/trust"
 )
 
 // joinMeta is the checkpoint's record of which keys may join the cluster. Its slices are
 // copy-on-write, because a checkpoint may still be writing the old ones. See docs/adr/0118.
 type joinMeta struct {
-	Admissions  []Admission // at most one for each name
-	RemovedKeys []string    // the IDs of all keys that have left the configuration
+	Admissions  []Admission `cbor:",omitempty"` // at most one for each name
+	RemovedKeys []string    `cbor:",omitempty"` // the IDs of all keys that have left the configuration
 	ExposedAt   uint64      // the index of the latest removal, until the secrets are replaced; otherwise 0
 }
 
@@ -30,36 +30,19 @@ type Admission struct {
 // MaxAdmissions is the maximum number of names that have a token, used or not.
 const MaxAdmissions = 64
 
-func (m *joinMeta) append(dst []byte) []byte {
-	dst = binary.AppendUvarint(dst, m.ExposedAt)
-	dst = binary.AppendUvarint(dst, uint64(len(m.Admissions)))
-	for _, a := range m.Admissions {
-		for _, text := range [...]string{a.Name, a.Key, a.Addr, a.TokenID, a.Secret} {
-			dst = appendString(dst, text)
-		}
-		dst = binary.AppendUvarint(dst, uint64(stampOf(a.Expires)))
+// joinRecord loads the joinMeta from a checkpoint, and reports whether it is well-formed.
+func (c *contents) joinRecord(payload string) bool {
+	if !decodeRecord(payload, &c.joinMeta) {
+		return false
 	}
-	for _, key := range m.RemovedKeys {
-		dst = appendString(dst, key)
-	}
-	return dst
+	isTooLong := func(a Admission) bool { return !allFit(maxNodeText, a.Name, a.Key, a.Addr, a.TokenID, a.Secret) }
+	return !slices.ContainsFunc(c.Admissions, isTooLong) && allFit(maxNodeText, c.RemovedKeys...)
 }
 
-func readJoinMeta(payload string) (m joinMeta, ok bool) {
-	r := reader{s: payload}
-	m.ExposedAt = r.uvarint()
-	for range r.uvarintAtMost(uint64(len(payload))) {
-		var a Admission
-		for _, text := range [...]*string{&a.Name, &a.Key, &a.Addr, &a.TokenID, &a.Secret} {
-			*text = r.string(maxNodeText)
-		}
-		a.Expires = timeOf(int64(r.uvarint()))
-		m.Admissions = append(m.Admissions, a)
-	}
-	for !r.bad && !r.done() {
-		m.RemovedKeys = append(m.RemovedKeys, r.string(maxNodeText))
-	}
-	return m, !r.bad
+// withoutAdmissions returns m without the admissions, which hold the secrets of join tokens.
+func withoutAdmissions(m joinMeta) joinMeta {
+	m.Admissions = nil
+	return m
 }
 
 // deleteAdmissions deletes the admissions that match.
@@ -239,7 +222,7 @@ func (c *joinTokenCmd) apply(st *state, _ origin) reply {
 	st.putAdmission(Admission{
 		Node:       trust.Node{Name: c.Name},
 		Credential: trust.Credential{TokenID: c.TokenID, Secret: c.Secret},
-		Expires:    timeOf(stampOf(c.Expires)), // as a checkpoint stores it
+		Expires:    codec.ClampTime(c.Expires),
 	})
 	return reply{}
 }

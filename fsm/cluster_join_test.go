@@ -105,10 +105,6 @@ func TestRemovalDeletesTokensAndExposesSecrets(t *testing.T) {
 	if l.admit(n3, "") || l.admit(n3, l.invite("n3")) {
 		t.Error("the removed key is admitted again")
 	}
-	stored, ok := readJoinMeta(string(l.f.st.joinMeta.append(nil)))
-	if !ok || !reflect.DeepEqual(stored, l.f.st.joinMeta) {
-		t.Errorf("a checkpoint has %+v instead of %+v", stored, l.f.st.joinMeta)
-	}
 
 	l.configure(n1) // while the new secrets are in flight
 	second := l.index

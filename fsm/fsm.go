@@ -306,7 +306,7 @@ func NewInMemory(cfg Config) (*FSM, error) {
 	}
 	f := newFSM(Config{Now: cfg.Now, OnEvents: cfg.OnEvents, CheckpointBytes: 1 << 50})
 	c := newContents()
-	c.limits, c.version = firstLimits(), firstVersion
+	c.limits, c.loadedVersion = firstLimits(), firstVersion
 	f.st = newState(db, &c, &f.revision, &f.version)
 	return f, nil
 }

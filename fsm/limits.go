@@ -4,7 +4,6 @@ import "cmp"
 
 // Limits are the configurable limits of the cluster. They are part of the replicated state
 // ([Batch.AddSetLimits]), so that every node gives the same answers. 0 selects the default.
-// Adding a field changes the stored format, which appendLimits and readLimits define.
 type Limits struct {
 	BodyBytes       uint64 // bytes in the body of a message; default 64 KiB, maximum 1 MiB
 	MailboxMessages uint64 // messages in one user's mailbox or one room; default 100,000

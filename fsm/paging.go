@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/codec"
 )
 
 // Paging. This file has the life cycle of an urgent message. The files paging_*.go have the alerts that
@@ -68,7 +67,7 @@ func (u *urgentMessage) fromWebhook() bool { return isRoom(u.Sender) }
 // names reports whether the latest text of the message names a user.
 func (u *urgentMessage) names(user string) bool { return slices.Contains(u.Named, user) }
 
-func urgentKey(id parley.MessageID) string { return keyUrgent + id.String() }
+func urgentKey(id parley.MessageID) string { return prefixUrgent + id.String() }
 
 // reachKey sorts directly after the key of its message, so a checkpoint loads the message first.
 func reachKey(id parley.MessageID, user string) string { return urgentKey(id) + user }
@@ -109,7 +108,7 @@ func (n *notifications) urgentRecord(key, payload string) bool {
 		}
 	}
 	u := new(urgentMessage)
-	if codec.Entries.Unmarshal([]byte(payload), u) != nil || key != urgentKey(u.ID) {
+	if !decodeRecord(payload, u) || key != urgentKey(u.ID) {
 		return false
 	}
 	if u.isOpen() {
@@ -127,13 +126,7 @@ func (st *state) putUrgent(u *urgentMessage) {
 	st.announceUrgent(u)
 }
 
-func (st *state) storeUrgent(u *urgentMessage) {
-	payload, err := codec.Marshal(u)
-	if err != nil {
-		panic(fmt.Sprintf("urgentMessage has a field that CBOR cannot encode: %v", err))
-	}
-	st.setRecord(urgentKey(u.ID), string(payload))
-}
+func (st *state) storeUrgent(u *urgentMessage) { st.setRecord(urgentKey(u.ID), encodeRecord(u)) }
 
 // isStored reports whether any mailbox still has an urgent message.
 func (st *state) isStored(u *urgentMessage) bool {

@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"cmp"
-	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,15 +15,15 @@ import (
 // stored apart from the message, so that a confirmation still counts after the room has dropped it.
 // See ADR 110.
 type alertMessage struct {
-	id      parley.MessageID
+	id      parley.MessageID // stored in the key of the record
 	Webhook webhookID
 	Group   uint64 // hash of the parley.AttrKey of its newest version
 
 	// Listed are the alerts whose newest state this message shows. A fingerprint is listed by at most
 	// one message of a webhook.
-	Listed []trackedAlert
+	Listed []trackedAlert `cbor:",omitempty"`
 	// Paged are the alerts for which this message was urgent.
-	Paged     []trackedAlert
+	Paged     []trackedAlert `cbor:",omitempty"`
 	Confirmed bool
 }
 
@@ -36,6 +35,8 @@ type webhookID struct {
 
 // trackedAlert is one outage of an alert. When the alert fires again, it has another start.
 type trackedAlert struct {
+	_ struct{} `cbor:",toarray"` // long lists do not repeat the field names
+
 	Fingerprint uint64
 	StartsAt    int64 // as in parley.Alert
 	Resolved    bool
@@ -103,7 +104,7 @@ func costOfAlerts(messages []*alertMessage) (bytes int) {
 func alertKey(id parley.MessageID) string { return prefixAlert + id.String() }
 
 func (st *state) putAlertMessage(m *alertMessage) {
-	st.setRecord(alertKey(m.id), string(m.append(nil)))
+	st.setRecord(alertKey(m.id), encodeRecord(m))
 }
 
 // trimAlerts stores the changed list of a webhook's messages, whose cost was before. It forgets those
@@ -152,49 +153,22 @@ func (st *state) forgetRemovedWebhooks(room string) {
 	}
 }
 
-// append encodes the message for the checkpoint. The ID is left out, because it is in the key.
-func (m *alertMessage) append(dst []byte) []byte {
-	dst = appendString(dst, m.Webhook.Room)
-	dst = binary.AppendUvarint(dst, uint64(m.Webhook.Token))
-	dst = binary.AppendUvarint(dst, m.Group)
-	dst = appendTrackedAlerts(dst, m.Listed)
-	dst = appendTrackedAlerts(dst, m.Paged)
-	return appendBool(dst, m.Confirmed)
-}
-
-func appendTrackedAlerts(dst []byte, alerts []trackedAlert) []byte {
-	dst = binary.AppendUvarint(dst, uint64(len(alerts)))
-	for _, a := range alerts {
-		dst = binary.AppendUvarint(dst, a.Fingerprint)
-		dst = binary.AppendUvarint(dst, uint64(a.StartsAt))
-		dst = appendBool(dst, a.Resolved)
-	}
-	return dst
-}
-
-func readTrackedAlerts(r *reader) []trackedAlert {
-	alerts := make([]trackedAlert, r.uvarintAtMost(parley.MaxAlerts))
-	for i := range alerts {
-		alerts[i] = trackedAlert{r.uvarint(), int64(r.uvarintAtMost(parley.MaxAlertTime)), r.bool()}
-	}
-	return alerts
+func areAlertsInRange(alerts []trackedAlert) bool {
+	isOutOfRange := func(a trackedAlert) bool { return a.StartsAt < 0 || a.StartsAt > parley.MaxAlertTime }
+	return len(alerts) <= parley.MaxAlerts && !slices.ContainsFunc(alerts, isOutOfRange)
 }
 
 // alertRecord loads an alertMessage from a checkpoint, and reports whether it is well-formed.
 func (v *verifier) alertRecord(key, payload string) bool {
 	id, err := parley.ParseMessageID(strings.TrimPrefix(key, prefixAlert))
-	r := reader{s: payload}
-	m := &alertMessage{
-		id:        id,
-		Webhook:   webhookID{strings.Clone(r.string(maxName)), parley.TokenID(r.uvarint())},
-		Group:     r.uvarint(),
-		Listed:    readTrackedAlerts(&r),
-		Paged:     readTrackedAlerts(&r),
-		Confirmed: r.bool(),
+	m := &alertMessage{id: id}
+	if err != nil || !decodeRecord(payload, m) {
+		return false
 	}
 	v.alerts.set(m.Webhook, append(v.alerts.of(m.Webhook), m))
 	v.alerts.bytes += m.cost()
-	return err == nil && r.done() && v.directory.get(m.Webhook.Room) != nil
+	room := m.Webhook.Room
+	return areAlertsInRange(m.Listed) && areAlertsInRange(m.Paged) && len(room) <= maxName && v.directory.get(room) != nil
 }
 
 // A webhook's notice with parley.AttrAlerts is a post of Alertmanager or Grafana. The fingerprints of
@@ -240,7 +214,7 @@ func (send *sendCmd) takeAlerts() *alertPost {
 
 // track converts an alert of a post to the form in which it is remembered.
 func track(a parley.Alert) trackedAlert {
-	return trackedAlert{a.Fingerprint, a.StartsAt, a.State == parley.AlertStateResolved}
+	return trackedAlert{Fingerprint: a.Fingerprint, StartsAt: a.StartsAt, Resolved: a.State == parley.AlertStateResolved}
 }
 
 // endsBefore reports whether an alert of a post is the end of an earlier outage than the tracked one.

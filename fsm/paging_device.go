@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"cmp"
-	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -31,28 +30,14 @@ const (
 	maxDeviceProblem = 200 // bytes
 )
 
-func (d *deviceState) append(dst []byte) []byte {
-	dst = appendString(dst, d.Host)
-	dst = binary.AppendUvarint(dst, d.Added)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(d.Created))
-	dst = binary.AppendUvarint(dst, uint64(d.Token))
-	dst = appendBool(dst, d.Unprotected)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(d.FailingSince))
-	dst = appendString(dst, d.Problem)
-	return binary.BigEndian.AppendUint64(dst, uint64(d.RestsUntil))
+// storedDevice is the record of a profile item that registers a device.
+type storedDevice struct {
+	deviceState
+	Value string // of the item
 }
 
-func readDeviceState(r *reader) *deviceState {
-	return &deviceState{
-		Host:         r.string(maxDeviceHost),
-		Added:        r.uvarint(),
-		Created:      r.int64(),
-		Token:        parley.TokenID(r.uvarint()),
-		Unprotected:  r.bool(),
-		FailingSince: r.int64(),
-		Problem:      r.string(maxDeviceProblem),
-		RestsUntil:   r.int64(),
-	}
+func (d *storedDevice) isValid() bool {
+	return len(d.Host) <= maxDeviceHost && len(d.Problem) <= maxDeviceProblem && len(d.Value) <= maxProfile
 }
 
 // isDevice reports whether the item registers a device for notifications. See ADR 100.

@@ -28,29 +28,18 @@ type notifications struct {
 	lastSent   uint64 // no message to notify about has a later position
 }
 
-// The keys in bucketRecords of the notification state. All begin with keyNotifications.
-const (
-	keyNotifications = "n"
-	keyPushKey       = "nk"
-	keyNotifiedUpTo  = "np"
-	keyDelivery      = "nn" // followed by the key of a pending delivery
-	keyUrgent        = "nu" // followed by the ID of an urgent message, and perhaps by a user whom it has reached
-)
+func (n *notifications) pushKeyRecord(payload string) bool {
+	n.pushKey = payload
+	return true
+}
 
-// notificationRecord loads a record of the notification state from a checkpoint, and reports
-// whether it is well-formed.
-func (a *notifications) notificationRecord(key, payload string) bool {
-	switch {
-	case key == keyPushKey:
-		a.pushKey = payload
-	case key == keyNotifiedUpTo:
-		a.notifiedUpTo = beUint64([]byte(payload))
-		return len(payload) == 8
-	case strings.HasPrefix(key, keyDelivery):
-		a.deliveries[key[len(keyDelivery):]] = payload
-	default:
-		return a.urgentRecord(key, payload)
-	}
+func (n *notifications) notifiedUpToRecord(payload string) bool {
+	n.notifiedUpTo = beUint64([]byte(payload))
+	return len(payload) == 8
+}
+
+func (n *notifications) deliveryRecord(key, payload string) bool {
+	n.deliveries[strings.TrimPrefix(key, prefixDelivery)] = payload
 	return true
 }
 
@@ -82,7 +71,7 @@ func (st *state) putDelivery(key, value string) {
 	if value == "" {
 		delete(st.deliveries, key)
 	}
-	st.setRecord(keyDelivery+key, value)
+	st.setRecord(prefixDelivery+key, value)
 }
 
 // notifiedMailbox returns the mailbox through which a new message notifies: the recipient's DM

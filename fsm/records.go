@@ -1,56 +1,137 @@
 package fsm
 
 import (
-	"strings"
+	"bytes"
+	"fmt"
+	"slices"
 
 	"go.etcd.io/bbolt"
+
+	"github.com/parley-chat/parley/internal/codec"
 )
 
-// keyedRecord loads a record of bucketRecords, whose key prefix tells its type. It reports whether
-// the record is well-formed.
-func (v *verifier) keyedRecord(key, payload string) bool {
-	switch {
-	case strings.HasPrefix(key, prefixLogin):
-		l, ok := readLogin(payload)
-		if !isRoom(key[1:]) {
-			v.foundAccounts++
-			ok = ok && (l.verifier != "" || l.disabled && len(l.tokens) == 0)
+// A checkpoint consists of records, each of which has one of the recordTypes. To add a type, give it a
+// key in store_record.go and a row here, and write it with state.setRecord and encodeRecord. The tests
+// then ask for an example, with which they check that every field survives a restart.
+
+// recordTypes says how each type of record is loaded, and what a backup gets of it. There is no
+// default: a node neither loads nor backs up a record without a row.
+//
+// The records of a bucket are loaded in the order of their keys, not in that of the rows.
+var recordTypes = []recordType{
+	wholeBucket(bucketMail, (*verifier).messageRecord, backUpAll), // the most common type is found first
+	wholeBucket(bucketMailboxes, (*verifier).mailboxRecord, backUpAll),
+	wholeBucket(bucketSessions, (*verifier).sessionRecord, backUpAll),
+	wholeBucket(bucketNodes, (*verifier).nodeRecord, backUpAll),
+
+	withPrefix(prefixAlert, (*verifier).alertRecord, backUpAll),
+	withPrefix(prefixDelivery, (*verifier).deliveryRecord, backUpAll),
+	withPrefix(prefixDetached, (*verifier).detachedRecord, backUpAll),
+	withPrefix(prefixFile, (*verifier).fileRecord, backUpAll),
+	withPrefix(prefixInvite, (*verifier).inviteRecord, backUpAll),
+	withPrefix(prefixLogin, (*verifier).loginRecord, backUpAll),
+	withPrefix(prefixMember, (*verifier).memberRecord, backUpAll),
+	withPrefix(prefixProfile, (*verifier).profileRecord, backUpAll),
+	withPrefix(prefixReset, (*verifier).resetRecord, backUpAll),
+	withPrefix(prefixRoom, (*verifier).roomRecord, backUpAll),
+	withPrefix(prefixSSOIdentity, (*verifier).ssoIdentityRecord, backUpAll),
+	withPrefix(prefixUrgent, (*verifier).urgentRecord, backUpAll),
+	withPrefix(prefixWrites, (*verifier).writesRecord, backUpAll),
+
+	single(bucketRecords, keyNotifiedUpTo, (*verifier).notifiedUpToRecord, backUpAll),
+	// Browsers subscribe with this key, so a restored cluster needs it to reach them.
+	single(bucketRecords, keyPushKey, (*verifier).pushKeyRecord, backUpAll),
+	// With the private keys, the reader of a backup could pose as the running cluster.
+	single(bucketRecords, keyCertificates, (*verifier).certificatesRecord, backUpNothing),
+	// With this key, the reader could log in as any user. A restored cluster generates a new one.
+	single(bucketRecords, keyTicketKey, (*verifier).ticketKeyRecord, backUpNothing),
+	// With the client secret, the reader could pose as the cluster to the identity provider.
+	single(bucketRecords, keySSO, (*verifier).ssoRecord, backUpRedacted(turnedOff)),
+
+	single(bucketMeta, keyFormat, (*verifier).formatRecord, backUpAll),
+	single(bucketMeta, keyLimits, (*verifier).limitsRecord, backUpAll),
+	single(bucketMeta, keyPolicy, (*verifier).policyRecord, backUpAll),
+	single(bucketMeta, keyRaft, (*verifier).raftRecord, backUpAll),
+	single(bucketMeta, keyState, (*verifier).countsRecord, backUpAll),
+	// With an unused join token, the reader could add a node to the running cluster.
+	single(bucketMeta, keyJoin, (*verifier).joinRecord, backUpRedacted(withoutAdmissions)),
+}
+
+// recordType is a row of recordTypes.
+type recordType struct {
+	bucket bucket
+	prefix string // all keys of the type begin with it, and no other keys in the bucket do
+	// load adds a record to the verifier's contents, and reports whether it is well-formed.
+	load   func(v *verifier, key, payload []byte) bool
+	backup backupRule
+}
+
+// wholeBucket describes a type that has a bucket to itself. load must not retain the bytes.
+func wholeBucket(b bucket, load func(v *verifier, key, payload []byte) bool, backup backupRule) recordType {
+	return recordType{b, "", load, backup}
+}
+
+// withPrefix describes the records in bucketRecords whose keys begin with prefix.
+func withPrefix(prefix string, load func(v *verifier, key, payload string) bool, backup backupRule) recordType {
+	loadCopy := func(v *verifier, key, payload []byte) bool { return load(v, string(key), string(payload)) }
+	return recordType{bucketRecords, prefix, loadCopy, backup}
+}
+
+// single describes a type that has at most one record.
+func single(b bucket, key string, load func(v *verifier, payload string) bool, backup backupRule) recordType {
+	loadCopy := func(v *verifier, found, payload []byte) bool { return string(found) == key && load(v, string(payload)) }
+	return recordType{b, key, loadCopy, backup}
+}
+
+// findRecordType returns the type of a record. The error wraps ErrDamaged if it has none.
+func findRecordType(b bucket, key []byte) (*recordType, error) {
+	for i := range recordTypes {
+		if t := &recordTypes[i]; t.bucket.seed == b.seed && bytes.HasPrefix(key, []byte(t.prefix)) {
+			return t, nil
 		}
-		if l.disabled {
-			v.disabled[key[1:]] = true
-		}
-		if l.administrator {
-			v.administrators[key[1:]] = true
-		}
-		box := v.directory.get(key[1:])
-		return ok && box != nil && box.incarnation == l.incarnation
-	case strings.HasPrefix(key, prefixInvite):
-		v.foundInvites++
-		return v.inviteRecord(key, payload)
-	case strings.HasPrefix(key, prefixReset):
-		return v.resetRecord(key, payload)
-	case strings.HasPrefix(key, prefixSSOIdentity):
-		return v.ssoIdentityRecord(key, payload)
-	case key == keySSO:
-		return v.ssoRecord(payload)
-	case key == keyCertificates:
-		return v.certificatesRecord(payload)
-	case strings.HasPrefix(key, keyNotifications):
-		return v.notificationRecord(key, payload)
-	case strings.HasPrefix(key, prefixProfile):
-		return v.profileRecord(key, payload)
-	case strings.HasPrefix(key, prefixAlert):
-		return v.alertRecord(key, payload)
-	case strings.HasPrefix(key, prefixDetached):
-		return v.detachedRecord(key, payload)
-	case strings.HasPrefix(key, prefixFile):
-		return v.fileRecord(key, payload)
-	case strings.HasPrefix(key, prefixRoom), strings.HasPrefix(key, prefixMember):
-		return v.roomRecord(key, payload)
-	case strings.HasPrefix(key, prefixWrites):
-		return v.writesRecord(key, payload)
 	}
-	return false
+	return nil, damaged("bucket %s, key %x: the type of the record is unknown", b.name, key)
+}
+
+// backupRule returns the payload that a backup gets for a record, or nil to leave the record out. ok is
+// false if the record is malformed.
+type backupRule func(payload []byte) (kept []byte, ok bool)
+
+func backUpAll(payload []byte) ([]byte, bool) { return payload, true }
+
+func backUpNothing([]byte) ([]byte, bool) { return nil, true }
+
+// backUpRedacted returns the rule for a CBOR record from which redact removes the secrets.
+func backUpRedacted[T any](redact func(T) T) backupRule {
+	return func(payload []byte) ([]byte, bool) {
+		var record T
+		if !decodeRecord(string(payload), &record) {
+			return nil, false
+		}
+		return []byte(encodeRecord(redact(record))), true
+	}
+}
+
+// encodeRecord encodes the exported fields of a record as deterministic CBOR; see ADR 103. Equal
+// states must have equal digests. So tag a field that you add `cbor:",omitzero"`, which keeps the bytes
+// of existing records, and a list `cbor:",omitempty"`, which also makes nil and empty the same.
+func encodeRecord(record any) string {
+	payload, err := codec.Marshal(record)
+	if err != nil {
+		panic(fmt.Sprintf("%T has a field that CBOR cannot encode: %v", record, err))
+	}
+	return string(payload)
+}
+
+// decodeRecord is the inverse of encodeRecord, and reports whether it succeeded. It uses the log's
+// decoder, so it accepts every text, list and time that a command can carry, and no unknown field.
+func decodeRecord[T any](payload string, record *T) bool {
+	return codec.Entries.Unmarshal([]byte(payload), record) == nil
+}
+
+// allFit reports whether none of the texts is longer than limit bytes.
+func allFit(limit int, texts ...string) bool {
+	return !slices.ContainsFunc(texts, func(text string) bool { return len(text) > limit })
 }
 
 // changedRecord looks for a record of bucketRecords in the two deltas. If ok is false, the

@@ -2,8 +2,6 @@ package fsm
 
 import (
 	"cmp"
-	"encoding/binary"
-	"math"
 	"slices"
 	"strings"
 	"time"
@@ -62,13 +60,18 @@ func (r *room) lockedWithout(role parley.RoomRole) bool {
 func roomKey(name string) string         { return prefixRoom + name }
 func memberKey(room, user string) string { return prefixMember + room + "\x00" + user }
 
-// putRoom stores a room's record, which has everything but its members and messages.
+// storedRoom is the record of a room. Its members, messages and hourlyWrites have records of their own.
+type storedRoom struct {
+	Settings parley.RoomSettings
+	OnCall   string
+	Creator  parley.Incarnation
+	Created  int64
+	Evicted  hourlyEviction
+}
+
+// putRoom stores a room's record.
 func (st *state) putRoom(name string, r *room) {
-	payload := appendString(appendSettings(nil, r.settings), r.onCall)
-	for _, v := range [...]uint64{uint64(r.creator), r.evicted.Hour, r.evicted.Fraction, uint64(r.created)} {
-		payload = binary.AppendUvarint(payload, v)
-	}
-	st.setRecord(roomKey(name), string(payload))
+	st.setRecord(roomKey(name), encodeRecord(storedRoom{r.settings, r.onCall, r.creator, r.created, r.evicted}))
 }
 
 // clearOnCall takes a member who has gone off call, and tells the room.
@@ -86,98 +89,27 @@ func (st *state) clearOnCall(name string, r *room) {
 	st.postNotice(notice{to: name, text: text})
 }
 
-// roomRecord loads a room or a membership from a checkpoint, and reports whether the record is
-// well-formed.
+// roomToLoad returns the room that a record belongs to, and adds it if this is its first record. It
+// returns nil if the checkpoint has no mailbox for such a room.
+func (c *contents) roomToLoad(name string) *room {
+	if c.rooms[name] == nil && c.directory.get(name) != nil && isRoom(name) {
+		c.rooms[name] = &room{members: make(map[string]member)}
+	}
+	return c.rooms[name]
+}
+
+// roomRecord loads a room from a checkpoint, and reports whether it is well-formed.
 func (c *contents) roomRecord(key, payload string) bool {
-	r := reader{s: payload}
-	name, user, isMember := strings.Cut(key[1:], "\x00")
-	if c.directory.get(name) == nil || !isRoom(name) {
+	r := c.roomToLoad(strings.TrimPrefix(key, prefixRoom))
+	var stored storedRoom
+	if r == nil || !decodeRecord(payload, &stored) {
 		return false
 	}
-	known := c.rooms[name]
-	if known == nil {
-		known = &room{members: make(map[string]member)}
-		c.rooms[name] = known
-	}
-	if !isMember {
-		known.settings = readSettings(&r)
-		known.onCall = strings.Clone(r.string(maxName))
-		known.creator = parley.Incarnation(r.uvarint())
-		known.evicted = hourlyEviction{Hour: r.uvarint(), Fraction: r.uvarint()}
-		known.created = int64(r.uvarint())
-		c.roomsCreated[known.creator]++
-		return strings.HasPrefix(key, prefixRoom) && r.done()
-	}
-	m := member{role: parley.RoomRole(r.uvarintAtMost(uint64(parley.RoomOwner))), since: r.uvarint(), read: r.uvarint()}
-	known.set(user, m)
-	c.members++
-	if m.role > parley.RoomBanned {
-		c.joined[user] = append(c.joined[user], name)
-	}
-	return strings.HasPrefix(key, prefixMember) && r.done()
-}
-
-// The bits of the flags byte in a stored room's settings.
-const (
-	flagHidden = 1 << iota
-	flagModerated
-	flagModeratorsMentionAll
-	flagModeratorsUrgent
-	flagMembersManage
-	flagNoEscalation
-	flagModeratorsTopic
-	allRoomFlags = 1<<iota - 1
-)
-
-// appendSettings appends the settings of a room as the checkpoint stores them.
-func appendSettings(dst []byte, s parley.RoomSettings) []byte {
-	var flags byte
-	if s.Hidden {
-		flags |= flagHidden
-	}
-	if s.Moderated {
-		flags |= flagModerated
-	}
-	if s.ModeratorsMentionAll {
-		flags |= flagModeratorsMentionAll
-	}
-	if s.ModeratorsUrgent {
-		flags |= flagModeratorsUrgent
-	}
-	if s.ModeratorsTopic {
-		flags |= flagModeratorsTopic
-	}
-	if s.MembersManage {
-		flags |= flagMembersManage
-	}
-	if s.NoEscalation {
-		flags |= flagNoEscalation
-	}
-	dst = appendString(dst, s.Topic)
-	dst = append(appendBool(dst, s.InviteOnly), flags)
-	dst = binary.AppendUvarint(dst, uint64(s.RetentionMessages))
-	dst = binary.AppendUvarint(dst, uint64(s.RetentionDays))
-	dst = appendString(dst, s.OnCall)
-	return binary.AppendUvarint(dst, uint64(s.EscalateAfter))
-}
-
-func readSettings(r *reader) parley.RoomSettings {
-	topic, inviteOnly, flags := strings.Clone(r.string(maxTopic)), r.bool(), r.uvarintAtMost(allRoomFlags)
-	return parley.RoomSettings{
-		Topic:                topic,
-		InviteOnly:           inviteOnly,
-		Hidden:               flags&flagHidden != 0,
-		Moderated:            flags&flagModerated != 0,
-		ModeratorsMentionAll: flags&flagModeratorsMentionAll != 0,
-		ModeratorsUrgent:     flags&flagModeratorsUrgent != 0,
-		ModeratorsTopic:      flags&flagModeratorsTopic != 0,
-		MembersManage:        flags&flagMembersManage != 0,
-		RetentionMessages:    uint32(r.uvarintAtMost(math.MaxUint32)),
-		RetentionDays:        uint32(r.uvarintAtMost(math.MaxUint32)),
-		OnCall:               strings.Clone(r.string(maxName)),
-		EscalateAfter:        uint32(r.uvarintAtMost(math.MaxUint32)),
-		NoEscalation:         flags&flagNoEscalation != 0,
-	}
+	r.settings, r.onCall = stored.Settings, stored.OnCall
+	r.creator, r.created = stored.Creator, stored.Created
+	r.evicted = stored.Evicted
+	c.roomsCreated[r.creator]++
+	return len(r.settings.Topic) <= maxTopic && allFit(maxName, r.settings.OnCall, r.onCall)
 }
 
 // roomCommand is a command that requires its issuer to have a certain role in a room; see

@@ -54,6 +54,23 @@ func (st *state) putMember(name string, r *room, user string, m member) {
 	}
 }
 
+// memberRecord loads a membership from a checkpoint, and reports whether it is well-formed.
+func (c *contents) memberRecord(key, payload string) bool {
+	name, user, ok := strings.Cut(strings.TrimPrefix(key, prefixMember), "\x00")
+	room := c.roomToLoad(name)
+	if !ok || room == nil {
+		return false
+	}
+	r := reader{s: payload}
+	m := member{role: parley.RoomRole(r.uvarintAtMost(uint64(parley.RoomOwner))), since: r.uvarint(), read: r.uvarint()}
+	room.set(user, m)
+	c.members++
+	if m.role > parley.RoomBanned {
+		c.joined[user] = append(c.joined[user], name)
+	}
+	return r.done()
+}
+
 // storeMember writes a membership to the room and to the next checkpoint. Unlike putMember, it
 // emits no event, and retains the strings without copying them.
 func (st *state) storeMember(name string, r *room, user string, m member) {

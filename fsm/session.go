@@ -222,6 +222,16 @@ func (s *session) append(dst []byte) []byte {
 	return binary.AppendUvarint(dst, s.owner)
 }
 
+// sessionRecord loads a session from a checkpoint, and reports whether it is well-formed.
+func (v *verifier) sessionRecord(key, payload []byte) bool {
+	v.found.sessions++
+	s, ok := readSession(key, payload)
+	if ok {
+		v.sessions[s.id] = s
+	}
+	return ok
+}
+
 func readSession(key, payload []byte) (s *session, ok bool) {
 	s = &session{}
 	if len(key) != len(s.id) {

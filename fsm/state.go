@@ -18,10 +18,11 @@ import (
 // FSM.mu protects the state. Only the active delta changes, so the older one can be read
 // without the lock.
 type state struct {
-	db        *bbolt.DB  // the checkpoint file
-	directory *directory // all mailboxes, with the positions of their messages
-	active    *delta     // changes since the latest checkpoint began
-	older     *delta     // changes that the latest checkpoint writes; afterwards a read cache
+	contents
+
+	db     *bbolt.DB // the checkpoint file
+	active *delta    // changes since the latest checkpoint began
+	older  *delta    // changes that the latest checkpoint writes; afterwards a read cache
 
 	// readTx is the read transaction on the checkpoint for the batch that is being applied. It is
 	// nil until a command needs it.
@@ -29,14 +30,38 @@ type state struct {
 	// inFirstEntry says whether the entry that is being applied is the first one with a timestamp.
 	inFirstEntry bool
 
-	raftMeta
-	joinMeta
-	counts
-	policyMeta
-	limits       Limits
-	nodes        map[string]parley.Node
+	classes  [numClasses]sessionClass
+	redacted map[uint64]*redaction // the redactions of both deltas, by position
+	logins   map[string]*login     // cache of decoded logins, by folded name; nil for a user without one
+	revision *atomic.Uint64        // incremented whenever an account or the policy changes
+	version  *atomic.Uint64        // format version of the state, which FSM.Version reads without the lock
+
+	// These are lost in a restart, and no command depends on them.
+	recent        recentEvents // for watches
+	recentUrgent  recentEvents // each parley.EventUrgent; apart, so that they evict no other events
+	urgentChanges uint64       // the latest Urgent.Revision
+	nodesChanged  uint64       // a log index since which the configuration and its addresses are unchanged
+	lastUse       lastUse
+
+	filesChanged uint64 // log index since which the set of attached files is unchanged
+
+	// These are empty between log entries.
+	followUps   []func(pos uint64)          // work for the end of the entry
+	unannounced map[*urgentMessage][]string // see announceUrgent
+
+	events []Event // collected for Config.OnEvents while a batch is applied
+	err    error   // a storage error, after which the state must not be used
+}
+
+// contents is the part of the state that is loaded from a checkpoint.
+type contents struct {
+	metadata
+	loadedVersion uint64 // format version of that checkpoint; commands use state.version
+
+	directory    *directory // all mailboxes, with the positions of their messages
+	files        fileIndex
+	nodes        map[string]storedNode
 	sessions     map[parley.SessionID]*session
-	classes      [numClasses]sessionClass
 	rooms        map[string]*room           // keyed by folded room name
 	members      int                        // memberships in all rooms, including invitations and bans
 	historySpace uint64                     // bytes that rooms and DM histories count against Limits.MailBytes
@@ -49,76 +74,53 @@ type state struct {
 	editIndexes   editIndexes
 	alerts        alertIndex
 	certificates  Certificates
-	editCount     uint64                // number of edits in all rooms and DM histories
-	redacted      map[uint64]*redaction // the redactions of both deltas, by position
-	logins        map[string]*login     // cache of decoded logins, by folded name; nil for a user without one
-	revision      *atomic.Uint64        // incremented whenever an account or the policy changes
-	version       *atomic.Uint64        // format version of the state, which FSM.Version reads without the lock
+	editCount     uint64 // number of edits in all rooms and DM histories
 
 	disabled       map[string]bool // the users whose logins are disabled, for queries, which cannot use logins
 	administrators map[string]bool // likewise, the users who have that role
+	ticketKey      string          // key that signs login tickets; "" until the first leader sets it
 	links
 	sso sso
+}
 
-	// These are lost in a restart, and no command depends on them.
-	recent        recentEvents // for watches
-	recentUrgent  recentEvents // each parley.EventUrgent; apart, so that they evict no other events
-	urgentChanges uint64       // the latest Urgent.Revision
-	nodesChanged  uint64       // a log index since which the configuration and its addresses are unchanged
-	lastUse       lastUse
+func newContents() contents {
+	return contents{
+		profiles:      profiles{of: make(map[string]profile), devices: make(map[string]int), failing: make(map[string]bool)},
+		notifications: notifications{deliveries: make(map[string]string)},
+		disabled:      make(map[string]bool),
+		nodes:         make(map[string]storedNode),
+		sessions:      make(map[parley.SessionID]*session),
+		directory:     newDirectory(),
+		rooms:         make(map[string]*room),
+		joined:        make(map[string][]string),
+		unreadIndexes: make(unreadIndexes),
+		editIndexes:   make(editIndexes),
+		roomsCreated:  make(map[parley.Incarnation]int),
+		dmIndex:       dmIndex{dmPeers: make(map[string][]string)},
+		files:         newFileIndex(),
 
-	files        fileIndex
-	filesChanged uint64 // log index since which the set of attached files is unchanged
-
-	// These are empty between log entries.
-	followUps   []func(pos uint64)          // work for the end of the entry
-	unannounced map[*urgentMessage][]string // see announceUrgent
-
-	events []Event // collected for Config.OnEvents while a batch is applied
-	err    error   // a storage error, after which the state must not be used
+		administrators: make(map[string]bool),
+		links:          newLinks(),
+		sso:            newSSO(),
+	}
 }
 
 // newState builds the state from the verified contents of a checkpoint. It stores the format
 // version in version, and increments revision whenever an account or the policy changes.
 func newState(db *bbolt.DB, c *contents, revision, version *atomic.Uint64) *state {
 	st := &state{
-		db:            db,
-		directory:     c.directory,
-		older:         newDelta(0),
-		active:        newDelta(1),
-		raftMeta:      c.raftMeta,
-		joinMeta:      c.joinMeta,
-		nodesChanged:  c.index,
-		counts:        c.counts,
-		policyMeta:    c.policyMeta,
-		limits:        c.limits,
-		nodes:         c.nodes,
-		rooms:         c.rooms,
-		members:       c.members,
-		historySpace:  c.historySpace,
-		joined:        c.joined,
-		roomsCreated:  c.roomsCreated,
-		profiles:      c.profiles,
-		dmIndex:       c.dmIndex,
-		notifications: c.notifications,
-		unreadIndexes: c.unreadIndexes,
-		editIndexes:   c.editIndexes,
-		alerts:        c.alerts,
-		certificates:  c.certificates,
-		editCount:     c.editCount,
-		redacted:      make(map[uint64]*redaction),
-		logins:        make(map[string]*login),
-		disabled:      c.disabled,
-		revision:      revision,
-		version:       version,
-		files:         c.files,
-		filesChanged:  c.index,
-
-		administrators: c.administrators,
-		links:          c.links,
-		sso:            c.sso,
+		contents:     *c,
+		db:           db,
+		older:        newDelta(0),
+		active:       newDelta(1),
+		nodesChanged: c.index,
+		redacted:     make(map[uint64]*redaction),
+		logins:       make(map[string]*login),
+		revision:     revision,
+		version:      version,
+		filesChanged: c.index,
 	}
-	version.Store(c.version)
+	version.Store(c.loadedVersion)
 	st.older.raftMeta = c.raftMeta
 	st.older.stored = true
 	st.older.from, st.active.from = st.nextPosition(), st.nextPosition()
@@ -138,11 +140,7 @@ func (st *state) rotate() *delta {
 	d := st.active
 	st.counts.sessions = uint64(len(st.sessions))
 	st.counts.nodes = uint64(len(st.nodes))
-	d.raftMeta = st.raftMeta
-	d.joinMeta = st.joinMeta
-	d.counts = st.counts
-	d.limits = st.limits
-	d.policyMeta = st.policyMeta
+	d.metadata = st.metadata
 	d.version = st.version.Load()
 	for _, r := range st.older.redacted { // the checkpoint has these redactions by now
 		delete(st.redacted, r.pos)

@@ -23,17 +23,13 @@ type delta struct {
 	changed     int                           // number of changed mailboxes
 	names       []nameChange                  // users and rooms created or deleted, in log order
 	sessions    map[parley.SessionID]*session // changed sessions; nil for one that was evicted
-	nodes       map[string]parley.Node        // the whole table of nodes; nil if it is unchanged
+	nodes       map[string]storedNode         // the whole table of nodes; nil if it is unchanged
 	records     map[string]string             // changed records of bucketRecords; "" for a deleted one
 	bytes       int64                         // estimated memory use, not counting the messages in mail
 	logged      int64                         // total size of the log entries applied in this delta
 
 	// The state's metadata at the end of the delta, which state.rotate copies here.
-	raftMeta
-	joinMeta
-	counts
-	policyMeta
-	limits  Limits
+	metadata
 	version uint64 // format version of the state, which decides the checkpoint's encoding
 
 	stored bool // the checkpoint has been written; protected by FSM.mu

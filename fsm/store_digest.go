@@ -43,7 +43,7 @@ func digest(tx *bbolt.Tx) (string, error) {
 				return err
 			}
 			// Of Raft's metadata, only confIndex affects what commands do.
-			if string(b.name) == string(bucketMeta.name) && string(k) == string(keyRaft) {
+			if string(b.name) == string(bucketMeta.name) && string(k) == keyRaft {
 				m, _ := readRaftMeta(payload)
 				payload = binary.AppendUvarint(nil, m.confIndex)
 			}

@@ -3,6 +3,8 @@ package fsm
 import (
 	"encoding/binary"
 	"hash/crc32"
+
+	"github.com/parley-chat/parley/api/parley"
 )
 
 // bucket describes a bbolt bucket of the checkpoint file. Each value begins with a CRC32C over the
@@ -21,19 +23,18 @@ func newBucket(name string) bucket {
 
 // The buckets of the checkpoint file.
 var (
-	bucketRecords   = newBucket("accounts") // records of several types, told apart by a key prefix
-	bucketMail      = newBucket("mail")     // the messages of all mailboxes, keyed by position
-	bucketMeta      = newBucket("meta")     // one record each for the version, limits and other metadata
-	bucketNodes     = newBucket("nodes")    // the cluster's nodes, keyed by node ID
-	bucketSessions  = newBucket("sessions") // client sessions, keyed by session ID
-	bucketMailboxes = newBucket("users")    // the metadata of each mailbox, keyed by folded name
+	bucketRecords   = newBucket("records")   // records of several types, told apart by a key prefix
+	bucketMail      = newBucket("mail")      // the messages of all mailboxes, keyed by position
+	bucketMeta      = newBucket("meta")      // one record each for the version, limits and other metadata
+	bucketNodes     = newBucket("nodes")     // the cluster's nodes, keyed by node ID
+	bucketSessions  = newBucket("sessions")  // client sessions, keyed by session ID
+	bucketMailboxes = newBucket("mailboxes") // the metadata of each mailbox, keyed by folded name
 )
 
 // buckets lists all buckets of the checkpoint file, sorted by name.
-var buckets = []bucket{bucketRecords, bucketMail, bucketMeta, bucketNodes, bucketSessions, bucketMailboxes}
+var buckets = []bucket{bucketMail, bucketMailboxes, bucketMeta, bucketNodes, bucketRecords, bucketSessions}
 
-// The one-byte key prefixes in bucketRecords. keyNotifications is one more, and keyCertificates
-// and keySSO are whole keys.
+// The key prefixes and the whole keys in bucketRecords. Each has a row in recordTypes.
 const (
 	prefixAlert       = "a"
 	prefixDetached    = "d"
@@ -41,21 +42,29 @@ const (
 	prefixInvite      = "i"
 	prefixSSOIdentity = "l"
 	prefixMember      = "m"
+	prefixDelivery    = "nn" // followed by the key of a pending delivery
+	prefixUrgent      = "nu" // followed by the ID of an urgent message, and perhaps by a user whom it has reached
 	prefixProfile     = "p"
 	prefixRoom        = "r"
 	prefixLogin       = "u"
 	prefixWrites      = "v"
 	prefixReset       = "w"
+
+	keyPushKey      = "nk"
+	keyNotifiedUpTo = "np"
+	keySSO          = "sso"
+	keyTicketKey    = "ticket"
+	keyCertificates = "tls"
 )
 
-// The keys in bucketMeta.
-var (
-	keyFormat = []byte("format") // format version of the state; must sort first, to be read first
-	keyJoin   = []byte("join")   // its value is the encoded joinMeta
-	keyLimits = []byte("limits") // its value is the encoded Limits
-	keyRaft   = []byte("raft")   // its value is the encoded raftMeta
-	keyState  = []byte("state")  // its value is the encoded counts
-	keyPolicy = []byte("policy") // its value is the encoded policyMeta
+// The keys in bucketMeta. Every checkpoint writes all of them.
+const (
+	keyFormat = "format" // format version of the state; must sort first, to be read first
+	keyJoin   = "join"   // its value is the encoded joinMeta
+	keyLimits = "limits" // its value is the encoded Limits
+	keyRaft   = "raft"   // its value is the encoded raftMeta
+	keyState  = "state"  // its value is the encoded counts
+	keyPolicy = "policy" // its value is the encoded parley.Policy
 )
 
 // numMetaKeys is the number of keys that bucketMeta must have.
@@ -97,27 +106,14 @@ func (b bucket) malformed(key []byte) error {
 // messages therefore go to the end of the bucket, whichever mailbox they are for.
 func mailKey(dst []byte, pos uint64) []byte { return binary.BigEndian.AppendUint64(dst, pos) }
 
-func appendLimits(dst []byte, l Limits) []byte {
-	numbers := [...]uint64{
-		l.BodyBytes, l.MailboxMessages, l.MailboxBytes, l.MailBytes, l.DMHistory, l.Users, l.SessionBytes,
-	}
-	for _, v := range numbers {
-		dst = binary.AppendUvarint(dst, v)
-	}
-	return appendBool(dst, l.DiskFull)
-}
-
-func readLimits(r *reader) Limits {
-	return Limits{
-		BodyBytes:       r.uvarint(),
-		MailboxMessages: r.uvarint(),
-		MailboxBytes:    r.uvarint(),
-		MailBytes:       r.uvarint(),
-		DMHistory:       r.uvarint(),
-		Users:           r.uvarint(),
-		SessionBytes:    r.uvarint(),
-		DiskFull:        r.bool(),
-	}
+// metadata is the part of the state that every checkpoint writes to bucketMeta, whether or not it
+// has changed.
+type metadata struct {
+	raftMeta
+	joinMeta
+	counts
+	policy parley.Policy // as it was set, without defaults filled in
+	limits Limits
 }
 
 // raftMeta is the metadata that Raft needs in order to use the state as a snapshot.
@@ -150,6 +146,8 @@ type counts struct {
 	nodes     uint64
 	messages  uint64 // number of messages in all mailboxes
 	textBytes uint64 // total size of the texts of all messages
+	accounts  uint64 // number of users who have a password or are disabled
+	invites   uint64 // number of stored invitations
 
 	// sessionFloors has, for each class, the highest creation index of any evicted session.
 	// Sessions that are not newer can no longer be opened.
@@ -160,7 +158,7 @@ type counts struct {
 
 func (c *counts) append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(c.now))
-	for _, v := range [...]uint64{c.mailboxes, c.sessions, c.nodes, c.messages, c.textBytes} {
+	for _, v := range [...]uint64{c.mailboxes, c.sessions, c.nodes, c.messages, c.textBytes, c.accounts, c.invites} {
 		dst = binary.AppendUvarint(dst, v)
 	}
 	for _, v := range c.sessionFloors {
@@ -177,6 +175,8 @@ func readCounts(payload []byte) (c counts, ok bool) {
 	c.nodes = r.uvarint()
 	c.messages = r.uvarint()
 	c.textBytes = r.uvarint()
+	c.accounts = r.uvarint()
+	c.invites = r.uvarint()
 	for i := range c.sessionFloors {
 		c.sessionFloors[i] = r.uvarint()
 	}

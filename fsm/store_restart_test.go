@@ -145,7 +145,7 @@ func TestOtherVersion(t *testing.T) {
 		}
 		if err := db.Update(func(tx *bbolt.Tx) error {
 			w := writer{tx: tx}
-			w.put(tx.Bucket(bucketMeta.name), bucketMeta, keyFormat, append(w.value(), version))
+			w.put(tx.Bucket(bucketMeta.name), bucketMeta, []byte(keyFormat), append(w.value(), version))
 			return w.err
 		}); err != nil {
 			t.Fatal(err)

@@ -85,13 +85,14 @@ func (s *snapshots) begin() (tx *bbolt.Tx, m raftMeta, err error) {
 }
 
 func txRaftMeta(tx *bbolt.Tx) (m raftMeta, err error) {
-	payload, err := bucketMeta.open(keyRaft, tx.Bucket(bucketMeta.name).Get(keyRaft))
+	key := []byte(keyRaft)
+	payload, err := bucketMeta.open(key, tx.Bucket(bucketMeta.name).Get(key))
 	if err != nil {
 		return m, err
 	}
 	m, ok := readRaftMeta(payload)
 	if !ok {
-		return m, bucketMeta.malformed(keyRaft)
+		return m, bucketMeta.malformed(key)
 	}
 	return m, nil
 }

@@ -13,61 +13,6 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// contents is the part of a checkpoint that is loaded into memory. Its fields become the fields of
-// state with the same names.
-type contents struct {
-	raftMeta
-	joinMeta
-	counts
-	policyMeta
-	version       uint64
-	limits        Limits
-	nodes         map[string]parley.Node
-	sessions      map[parley.SessionID]*session
-	directory     *directory
-	rooms         map[string]*room
-	members       int
-	historySpace  uint64
-	joined        map[string][]string
-	roomsCreated  map[parley.Incarnation]int
-	unreadIndexes unreadIndexes
-	editIndexes   editIndexes
-	alerts        alertIndex
-	certificates  Certificates
-	files         fileIndex
-	editCount     uint64
-	profiles      profiles
-	disabled      map[string]bool
-	dmIndex
-	notifications
-
-	administrators map[string]bool
-	links
-	sso sso
-}
-
-func newContents() contents {
-	return contents{
-		profiles:      profiles{of: make(map[string]profile), devices: make(map[string]int), failing: make(map[string]bool)},
-		notifications: notifications{deliveries: make(map[string]string)},
-		disabled:      make(map[string]bool),
-		nodes:         make(map[string]parley.Node),
-		sessions:      make(map[parley.SessionID]*session),
-		directory:     newDirectory(),
-		rooms:         make(map[string]*room),
-		joined:        make(map[string][]string),
-		unreadIndexes: make(unreadIndexes),
-		editIndexes:   make(editIndexes),
-		roomsCreated:  make(map[parley.Incarnation]int),
-		dmIndex:       dmIndex{dmPeers: make(map[string][]string)},
-		files:         newFileIndex(),
-
-		administrators: make(map[string]bool),
-		links:          newLinks(),
-		sso:            newSSO(),
-	}
-}
-
 // verify loads a checkpoint file and checks all of it: bbolt's page structure, the checksum of
 // each value, and that no record is missing. The file must not be open for writing. A large file
 // takes a while, so verify logs its progress.
@@ -131,8 +76,6 @@ type verifier struct {
 	meta  map[string]bool                 // keys seen so far in bucketMeta
 	boxes map[parley.Incarnation]*mailbox // mailboxes by incarnation, which is how messages refer to them
 	users map[string]userID               // cache for userID, by display name
-
-	foundAccounts, foundInvites uint64 // counted so far; must match policyMeta at the end
 }
 
 func newVerifier() *verifier {
@@ -190,11 +133,20 @@ func (v *verifier) value(b bucket, key, value []byte) error {
 	if err != nil {
 		return err
 	}
-	ok, err := v.record(b, key, payload)
-	if err == nil && !ok {
-		err = b.malformed(key)
+	t, err := findRecordType(b, key)
+	if err != nil {
+		return err
 	}
-	return err
+	if !t.load(v, key, payload) {
+		return b.malformed(key)
+	}
+	if v.loadedVersion > Version {
+		return TooOld(v.loadedVersion)
+	}
+	if b.seed == bucketMeta.seed {
+		v.meta[string(key)] = true
+	}
+	return nil
 }
 
 // complete compares the records found with the stored counts, to detect missing ones.
@@ -204,9 +156,9 @@ func (v *verifier) complete() error {
 	switch {
 	case len(v.meta) != numMetaKeys:
 		return damaged("%d of %d keys of bucket meta are missing", numMetaKeys-len(v.meta), numMetaKeys)
-	case v.foundAccounts != v.policyMeta.accounts || v.foundInvites != v.policyMeta.invites:
+	case v.found.accounts != v.accounts || v.found.invites != v.invites:
 		return damaged("found %d accounts and %d invitations instead of %d and %d",
-			v.foundAccounts, v.foundInvites, v.policyMeta.accounts, v.policyMeta.invites)
+			v.found.accounts, v.found.invites, v.accounts, v.invites)
 	case v.found != v.counts:
 		return damaged("found %d mailboxes, %d messages, %d sessions and %d nodes instead of %d, %d, %d and %d",
 			v.found.mailboxes, v.found.messages, v.found.sessions, v.found.nodes,
@@ -215,68 +167,30 @@ func (v *verifier) complete() error {
 	return nil
 }
 
-// record loads the payload of a record from any bucket, and reports whether it is well-formed.
-func (v *verifier) record(b bucket, key, payload []byte) (ok bool, err error) {
-	switch string(b.name) {
-	case "users":
-		v.found.mailboxes++
-		return v.mailbox(string(key), payload), nil
-	case "accounts":
-		return v.keyedRecord(string(key), string(payload)), nil
-	case "mail":
-		v.found.messages++
-		h, text, ok := readHeader(payload)
-		return ok && v.mail(key, h, text), nil
-	case "sessions":
-		v.found.sessions++
-		s, ok := readSession(key, payload)
-		if ok {
-			v.sessions[s.id] = s
-		}
-		return ok, nil
-	case "nodes":
-		v.found.nodes++
-		r := reader{s: string(payload)}
-		v.nodes[string(key)] = readNode(string(key), &r)
-		return r.done(), nil
+func (c *contents) formatRecord(payload string) bool {
+	if len(payload) != 1 {
+		return false
 	}
-	return v.metaRecord(string(key), payload)
+	c.loadedVersion = uint64(payload[0])
+	return c.loadedVersion >= firstVersion
 }
 
-func (v *verifier) metaRecord(key string, payload []byte) (ok bool, err error) {
-	v.meta[key] = true
-	switch key {
-	case string(keyFormat):
-		if len(payload) != 1 || payload[0] == 0 {
-			return false, nil
-		}
-		v.version = uint64(payload[0])
-		if v.version > Version {
-			return false, TooOld(v.version)
-		}
-		return true, nil
-	case string(keyPolicy):
-		v.policyMeta, ok = readPolicyMeta(string(payload))
-		return ok, nil
-	case string(keyJoin):
-		v.joinMeta, ok = readJoinMeta(string(payload))
-		return ok, nil
-	case string(keyLimits):
-		r := reader{s: string(payload)}
-		v.limits = readLimits(&r)
-		return r.done(), nil
-	case string(keyRaft):
-		v.raftMeta, ok = readRaftMeta(payload)
-		return ok, nil
-	case string(keyState):
-		v.counts, ok = readCounts(payload)
-		return ok, nil
-	}
-	return false, nil
+func (c *contents) limitsRecord(payload string) bool { return decodeRecord(payload, &c.limits) }
+
+func (c *contents) raftRecord(payload string) (ok bool) {
+	c.raftMeta, ok = readRaftMeta([]byte(payload))
+	return ok
 }
 
-// mailbox loads the record of a mailbox, and reports whether it is valid. Its messages follow later.
-func (v *verifier) mailbox(name string, payload []byte) bool {
+func (c *contents) countsRecord(payload string) (ok bool) {
+	c.counts, ok = readCounts([]byte(payload))
+	return ok
+}
+
+// mailboxRecord loads a mailbox, and reports whether it is valid. Its messages follow later.
+func (v *verifier) mailboxRecord(key, payload []byte) bool {
+	v.found.mailboxes++
+	name := string(key)
 	meta, displayName, ok := readMailbox(name, payload)
 	if user, peer, isDM := splitDMName(name); isDM {
 		v.dmIndex.add(user, peer)
@@ -288,12 +202,14 @@ func (v *verifier) mailbox(name string, payload []byte) bool {
 	return true
 }
 
-// mail adds a message to its mailbox. It reports whether the message directly follows the previous
-// one in that mailbox, and is not newer than the checkpoint.
-func (v *verifier) mail(key []byte, h messageHeader, text []byte) bool {
+// messageRecord adds a message to its mailbox. It reports whether the message directly follows the
+// previous one in that mailbox, and is not newer than the checkpoint.
+func (v *verifier) messageRecord(key, payload []byte) bool {
+	v.found.messages++
+	h, text, ok := readHeader(payload)
 	size := chargedSize(len(text), int(h.mentions))
 	box := v.boxes[h.box]
-	if len(key) != 8 || box == nil || h.number != box.added+1 || h.end != box.addedBytes+size {
+	if !ok || len(key) != 8 || box == nil || h.number != box.added+1 || h.end != box.addedBytes+size {
 		return false
 	}
 	pos := beUint64(key)

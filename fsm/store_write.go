@@ -5,8 +5,6 @@ import (
 	"slices"
 
 	"go.etcd.io/bbolt"
-
-	"github.com/parley-chat/parley/api/parley"
 )
 
 // write stores a delta in the checkpoint, with the index of its last entry. It writes keys in
@@ -37,12 +35,12 @@ func (d *delta) write(tx *bbolt.Tx) error {
 		w.nodes(d.nodes)
 	}
 	w.records(d.records)
-	w.put(meta, bucketMeta, keyFormat, append(w.value(), byte(d.version)))
-	w.put(meta, bucketMeta, keyJoin, d.joinMeta.append(w.value()))
-	w.put(meta, bucketMeta, keyLimits, appendLimits(w.value(), d.limits))
-	w.put(meta, bucketMeta, keyPolicy, d.policyMeta.append(w.value()))
-	w.put(meta, bucketMeta, keyRaft, d.raftMeta.append(w.value()))
-	w.put(meta, bucketMeta, keyState, d.counts.append(w.value()))
+	w.put(meta, bucketMeta, []byte(keyFormat), append(w.value(), byte(d.version)))
+	w.put(meta, bucketMeta, []byte(keyJoin), append(w.value(), encodeRecord(d.joinMeta)...))
+	w.put(meta, bucketMeta, []byte(keyLimits), append(w.value(), encodeRecord(d.limits)...))
+	w.put(meta, bucketMeta, []byte(keyPolicy), append(w.value(), encodeRecord(d.policy)...))
+	w.put(meta, bucketMeta, []byte(keyRaft), d.raftMeta.append(w.value()))
+	w.put(meta, bucketMeta, []byte(keyState), d.counts.append(w.value()))
 	return w.stamp()
 }
 
@@ -148,7 +146,7 @@ func (w *writer) records(changed map[string]string) {
 }
 
 // nodes replaces the contents of bucketNodes with the given table.
-func (w *writer) nodes(nodes map[string]parley.Node) {
+func (w *writer) nodes(nodes map[string]storedNode) {
 	b := w.tx.Bucket(bucketNodes.name)
 	var removed [][]byte
 	err := b.ForEach(func(id, _ []byte) error {
@@ -164,6 +162,6 @@ func (w *writer) nodes(nodes map[string]parley.Node) {
 		w.delete(b, id)
 	}
 	for _, id := range slices.Sorted(maps.Keys(nodes)) {
-		w.put(b, bucketNodes, []byte(id), appendNode(w.value(), nodes[id]))
+		w.put(b, bucketNodes, []byte(id), append(w.value(), encodeRecord(nodes[id])...))
 	}
 }

@@ -1,5 +1,5 @@
-// Package codec encodes Go values as CBOR (RFC 8949) for frames and log entries. A struct becomes
-// a map from its field names to its values, so the field names are part of both formats.
+// Package codec encodes Go values as CBOR (RFC 8949) for frames, log entries and checkpoints. A struct
+// becomes a map from its field names to its values, so the field names are part of these formats.
 //
 // The package exists to keep encoder and decoder in agreement. With its defaults,
 // github.com/fxamacker/cbor writes invalid UTF-8 and long lists that it then refuses to read, cuts
@@ -47,8 +47,8 @@ var (
 	// Results decodes the answers of a node. It ignores unknown fields, so that newer nodes can
 	// tell older clients more.
 	Results = newDecoder(math.MaxInt32, cbor.ExtraDecErrorNone)
-	// Entries decodes the commands in log entries. It is strict, because a node that ignored a
-	// field would reach a different state than the others.
+	// Entries decodes the commands in log entries, and the records in checkpoints. It is strict, because
+	// a node that ignored a field would reach a different state than the others.
 	Entries = newDecoder(math.MaxInt32, cbor.ExtraDecErrorUnknownField)
 )
 
