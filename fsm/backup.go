@@ -98,7 +98,7 @@ func (f *FSM) BackupOrigin(server string, now time.Time) BackupOrigin {
 // If attached is not nil, Backup sets it to the files that the messages in the backup refer to.
 func (f *FSM) Backup(w io.Writer, since BackupSummary, attached *[]parley.File) error {
 	if since.Head.Index > f.Applied() {
-		return parley.Errorf(parley.CodeBadRequest, "the older backup is not of this cluster: make a backup without --since")
+		return parley.Errorf(parley.CodeBadRequest, "the older backup is not of this cluster: make a full backup")
 	}
 	r, err := f.snaps.stream(func(tx *bbolt.Tx, out io.Writer) error {
 		return writeBackup(out, f.path, tx, since, attached)

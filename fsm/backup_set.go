@@ -191,29 +191,6 @@ func FilesOfBackup(path string) (BackupSummary, []parley.File, error) {
 	return s, slices.Collect(maps.Keys(files)), nil
 }
 
-// FilesOfBackups returns the uploaded files that messages in any of these backups refer to. The
-// backups may belong to several sets, but the base of each incremental backup must be among them.
-func FilesOfBackups(paths []string) (all []parley.File, err error) {
-	sums := map[backupSum]bool{{}: true} // the zero sum is the base of a full backup
-	bases := make(map[backupSum]string)  // each required base, with a file that requires it
-	for _, path := range paths {
-		s, files, err := FilesOfBackup(path)
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, files...)
-		sums[s.Sum] = true
-		bases[s.Head.Base] = path
-	}
-	for base, path := range bases {
-		if !sums[base] {
-			return nil, fmt.Errorf("%s is an incremental backup, and its base is missing: "+
-				"name that file too, and all back to the full backup", path)
-		}
-	}
-	return all, nil
-}
-
 // BackupInfo describes the state in a backup.
 type BackupInfo struct {
 	Time    time.Time `json:"time"` // timestamp of the newest log entry in the backup

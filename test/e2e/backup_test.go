@@ -57,9 +57,10 @@ func TestBackupCommands(t *testing.T) {
 		t.Errorf("verify without the end: status %d, %s", status, out)
 	}
 
+	backups := filepath.Join(dir, "backups")
+	harness.MustAdmin(t, rest[0], "admin", "backup", "--dir", backups)
 	harness.MustDo(t, s, parley.Send{To: "ann", Body: "later"})
-	next := filepath.Join(dir, "next")
-	harness.MustAdmin(t, rest[1], "admin", "backup", "--since", file, next)
+	harness.MustAdmin(t, rest[1], "admin", "backup", "--dir", backups)
 
 	n := rest[0]
 	for _, other := range harness.OtherNodes(c, n) {
@@ -72,15 +73,15 @@ func TestBackupCommands(t *testing.T) {
 	if err := os.RemoveAll(n.Data); err != nil {
 		t.Fatal(err)
 	}
-	restore := func(files ...string) (status int, out string) {
-		status, out, errs := harness.RunParley(t, append([]string{"restore", "--data", n.Data, "--name", n.Name}, files...)...)
+	restore := func(backup string) (status int, out string) {
+		status, out, errs := harness.RunParley(t, "restore", "--data", n.Data, "--name", n.Name, backup)
 		return status, out + errs
 	}
 	if status, out := restore(cut); status != 1 || !strings.Contains(out, "the end of the backup is missing") {
 		t.Errorf("restore without the end: status %d, %s", status, out)
 	}
 	const warning = "Passwords, invitations and tokens will be those of that time"
-	if status, out := restore(file, next); status != 0 || !strings.Contains(out, warning) || strings.Contains(out, "Single sign-on") {
+	if status, out := restore(backups); status != 0 || !strings.Contains(out, warning) || strings.Contains(out, "Single sign-on") {
 		t.Fatalf("restore: status %d, %s", status, out)
 	}
 	if err := n.Start(); err != nil {

@@ -155,7 +155,7 @@ func yearOfWork(e *env) {
 		}
 	})
 	backup := filepath.Join(e.dir, "backup")
-	act("backup", func() { harness.MustAdmin(e.T, nodes[0], "admin", "backup", backup) })
+	act("backup", func() { harness.MustAdmin(e.T, nodes[0], "admin", "backup", "--dir", backup) })
 	act("erasure", func() {
 		if out := harness.MustAdmin(e.T, follower(), "admin", "erase", "carl"); !strings.Contains(out, fmt.Sprintf(": %d,", written)) {
 			e.Errorf("carl has written %d messages: %s", written, out)
@@ -172,8 +172,7 @@ func yearOfWork(e *env) {
 		e.join(nodes[0])
 	})
 	act("restart again", func() { e.restart(nodes...) })
-	changes := filepath.Join(e.dir, "changes")
-	act("backup since", func() { harness.MustAdmin(e.T, nodes[1], "admin", "backup", "--since", backup, changes) })
+	act("incremental backup", func() { harness.MustAdmin(e.T, nodes[1], "admin", "backup", "--dir", backup) })
 	saved := len(acts)
 
 	// The leader has all acknowledged messages, so none may be lost.
@@ -200,7 +199,7 @@ func yearOfWork(e *env) {
 	if err := e.Stop(e.Context()); err != nil {
 		e.Error(err)
 	}
-	e.startNewGeneration(nodes[0], "restore", backup, changes)
+	e.startNewGeneration(nodes[0], "restore", backup)
 	e.load = harness.StartLoad(e.T, e.load.Client, "restored-", 4, 4, 400)
 	e.load.AwaitAcks(1)
 	e.remarks = append(e.remarks, fmt.Sprintf("restore %v", time.Since(began).Round(time.Millisecond)),

@@ -93,8 +93,8 @@ const BackupArg = "the directory or file with the backup"
 
 // BackupArgsHelp explains these arguments in the command's help.
 const BackupArgsHelp = `A directory from 'parley admin backup --dir' stands for its newest backup. To go further back,
-name one file in it. Its bases and the files of messages are found there. For an incremental
-backup from --since, also name all backups that it is based on, in any order.`
+name one file in it. Its bases and the files of messages are found there. If you have renamed
+an incremental backup, also name all backups that it is based on, in any order.`
 
 // ExactArgs requires exactly one non-empty argument for each name. The names describe the arguments
 // in usage errors.

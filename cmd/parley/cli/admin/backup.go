@@ -32,23 +32,20 @@ Otherwise it makes an incremental one. It copies the files of messages, and veri
 After a full backup, it deletes what is not needed to go back as far as --keep says. The exit
 status is 0 only if the new backup can be restored. Only warnings and errors go to stderr.
 
-With a file or -, it writes one backup, and neither verifies nor deletes. An existing file is
+With a file or -, it writes a full backup, and neither verifies nor deletes. An existing file is
 replaced when the new backup is complete.
 
   parley admin backup before-upgrade.parley --files files
   parley admin backup - | ssh host 'cat > parley.backup'
-  parley admin backup --since 1200.parley 1205.parley
 
-Images and other files of messages then need --files. Backups can share that directory, and
-'parley backup prune' deletes from it. --since writes only the changes since an older backup.
-All that this one is based on must be in its directory, and 'parley restore' needs them too.`
+Images and other files of messages then need --files.`
 
 // backupCmd implements 'parley admin backup'.
 type backupCmd struct {
 	*adminCmd
-	dir, keep    string // for a directory of backups
-	since, files string // for a single backup
-	status       *cli.StatusLine
+	dir, keep string // for a directory of backups
+	files     string // for a single backup
+	status    *cli.StatusLine
 }
 
 func (r *adminCmd) backupCmd() *cobra.Command {
@@ -63,7 +60,6 @@ func (r *adminCmd) backupCmd() *cobra.Command {
 	f := cmd.Flags()
 	f.StringVar(&b.dir, "dir", "", "add a verified backup to this `directory`, and delete expired ones")
 	f.StringVar(&b.keep, "keep", "14d", "with --dir: `duration` that a restore can go back; 0 for none")
-	f.StringVar(&b.since, "since", "", "write an incremental backup, with the changes since the backup in this `file`")
 	f.StringVar(&b.files, "files", "", "also copy the files of messages to this `directory`")
 	f.Lookup("dir").Annotations = map[string][]string{cli.CommandLineOnly: nil} // PARLEY_DIR is for 'parley dev'
 	return cmd
@@ -72,8 +68,8 @@ func (r *adminCmd) backupCmd() *cobra.Command {
 func (b *backupCmd) run(cmd *cobra.Command, args []string) error {
 	b.status = cli.NewStatusLine(b.Stderr)
 	if b.dir != "" {
-		if len(args) > 0 || cli.IsExplicit(cmd, "since") || cli.IsExplicit(cmd, "files") {
-			return cli.Usagef("--dir names all files by itself: leave out FILE, --since and --files")
+		if len(args) > 0 || cli.IsExplicit(cmd, "files") {
+			return cli.Usagef("--dir names all files by itself: leave out FILE and --files")
 		}
 		return b.toDirectory(cmd.Context())
 	}
@@ -98,22 +94,16 @@ func (b *backupCmd) run(cmd *cobra.Command, args []string) error {
 	return cli.PrintJSON(b.Stdout, map[string]string{"backup": args[0]})
 }
 
-// toFile writes a single backup to path, or to stdout if path is "-".
+// toFile writes a full backup to path, or to stdout if path is "-".
 func (b *backupCmd) toFile(ctx context.Context, path string) error {
-	base, err := readBase(b.since)
-	if err != nil {
-		return fmt.Errorf("--since: %w; make a full backup", err)
-	}
 	receive := func(out io.Writer) error {
-		_, err := b.receive(ctx, out, base, b.files)
+		_, err := b.receive(ctx, out, fsm.BackupSummary{}, b.files)
 		return err
 	}
-	switch {
-	case path == "-":
+	var err error
+	if path == "-" {
 		err = receive(b.Stdout)
-	case b.since != "" && mayDependOn(base, path):
-		err = cli.Usagef("--since: the new backup may need %s, and would replace it: name another file for the new one", path)
-	default:
+	} else {
 		err = cli.WriteFileAtomic(path, receive)
 	}
 	if err != nil {
@@ -123,27 +113,6 @@ func (b *backupCmd) toFile(ctx context.Context, path string) error {
 		b.warn(fmt.Sprintf("the backup has all messages, but not their %v: add --files DIR", attached))
 	}
 	return nil
-}
-
-// mayDependOn reports whether an incremental backup based on s could need the backup in path for a
-// restore. A backup records only its direct base, so the answer is conservative: it is true for
-// every backup that is not newer than s, except one that is itself based on s.
-func mayDependOn(s fsm.BackupSummary, path string) bool {
-	other, err := fsm.PeekBackup(path)
-	return err == nil && other.Head.Index <= s.Head.Index && other.Head.Base != s.Sum
-}
-
-// readBase returns the summary of the backup in path, or a zero summary if path is "". It fails if that
-// backup cannot be restored, because one that is based on it would be useless too.
-func readBase(path string) (s fsm.BackupSummary, err error) {
-	if path == "" {
-		return s, nil
-	}
-	set, err := fsm.FindBackupSet(path)
-	if err != nil {
-		return s, err
-	}
-	return set.Check()
 }
 
 // receive streams a backup from the node to out, and checks that it is complete. base is that of an
@@ -264,6 +233,6 @@ For a directory, it also warns of older backups that cannot be restored.`,
 	}
 	verify.Flags().BoolVar(&asJSON, "json", false, "print one JSON object")
 	verify.Flags().StringVar(&dir, "files", "", "also check the files of messages in this `directory`")
-	cmd.AddCommand(verify, newExportCmd(a), newPruneCmd(a))
+	cmd.AddCommand(verify, newExportCmd(a))
 	return cmd
 }

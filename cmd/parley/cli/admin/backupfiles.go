@@ -4,14 +4,9 @@ import (
 	"fmt"
 	"io"
 	"mime/multipart"
-	"os"
 	"strings"
 
-	"github.com/spf13/cobra"
-
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/node/files"
 )
 
@@ -56,28 +51,4 @@ func verifyFiles(warnings io.Writer, dir string, named []parley.File) (line stri
 		fmt.Fprintf(warnings, "warning: the backup lacks %v that no node had\n", r.Lost)
 	}
 	return fmt.Sprintf("complete: %v\n", r.Whole), err
-}
-
-func newPruneCmd(a *cli.App) *cobra.Command {
-	return &cobra.Command{
-		Use:   "prune DIR FILE...",
-		Short: "Delete the files that none of these backups needs",
-		Long: `Prune deletes from the directory of 'parley admin backup --files' all that none of the given
-backups names. Give every backup that you keep. Do not prune while a backup is made.
-'parley admin backup --dir' does not need this command.`,
-		Example: "  parley backup prune files *.parley",
-		Args:    cli.MinArgs("the directory with the files", "the file with a backup"),
-		RunE: func(_ *cobra.Command, args []string) error {
-			if _, err := os.Stat(args[0]); err != nil {
-				return err
-			}
-			named, err := fsm.FilesOfBackups(args[1:])
-			if err != nil {
-				return err
-			}
-			deleted, err := files.Prune(args[0], named)
-			fmt.Fprintf(a.Stdout, "deleted %v\n", deleted)
-			return err
-		},
-	}
 }
