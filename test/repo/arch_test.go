@@ -204,7 +204,7 @@ func foldsText() map[string]string {
 		"transport/web/internal/post/fields.go": "names of JSON fields",
 		"transport/web/internal/post/paging.go": "priorities and severities",
 		"transport/web/guard.go":                "domain names",
-		"cmd/parley/server/adminsso.go":         "domain names",
+		"cmd/parley/server/admin_sso.go":        "domain names",
 		"transport/auth/password.go":            "passwords",
 		"examples/bot/main.go":                  "its own name, because a copy of it cannot import package name",
 
