@@ -28,6 +28,7 @@ import (
 	"github.com/ergochat/irc-go/ircmsg"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/local"
 	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/internal/wait"
@@ -371,7 +372,7 @@ func testDisabledUser(s *script) {
 	}
 	s.steps("connect mole", "connect mole/phone@n2")
 	admin := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(s.nodes.Dir, "n1", server.AdminSocketName))
+		return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(s.nodes.Dir, "n1", adminapi.SocketName))
 	}}}
 	r, err := admin.Post("http://node/v1/user-disable", "application/json", strings.NewReader(`{"user":"mole"}`))
 	if err != nil || r.StatusCode != http.StatusOK {

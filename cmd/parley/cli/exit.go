@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/cmd/parley/server"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 )
 
 // Exit statuses. docs/operations.md lists them too.
@@ -40,7 +40,7 @@ func (e *QuietError) Error() string { return fmt.Sprintf("exit status %d", e.Cod
 // err is nil or a usage error.
 func (a *App) ReportJSON(asJSON bool, err error) error {
 	if err != nil && asJSON && ExitCode(err) != ExitUsage {
-		reply := server.NewErrorReply(err)
+		reply := adminapi.NewErrorReply(err)
 		if _, fromCluster := errors.AsType[*parley.Error](err); !fromCluster && ExitCode(err) == ExitRefused {
 			reply.Error.Reason = parley.ReasonLocalError
 		}

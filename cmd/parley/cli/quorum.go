@@ -5,22 +5,23 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/internal/pause"
 )
 
 // StatusFunc returns the status of a cluster.
-type StatusFunc func(context.Context) (server.ClusterStatus, error)
+type StatusFunc func(context.Context) (adminapi.ClusterStatus, error)
 
 // StatusOf returns a function that asks s for the status.
 func StatusOf(s parley.Service) StatusFunc {
-	return func(ctx context.Context) (server.ClusterStatus, error) { return server.GetStatus(ctx, s) }
+	return func(ctx context.Context) (adminapi.ClusterStatus, error) { return server.GetStatus(ctx, s) }
 }
 
 // AwaitLeader polls the cluster's status, which get returns, until there is a leader and a majority is
 // reachable. It gives up after 2 s, which is longer than an election, and returns the last status. The
 // majority is checked because a leader that has just lost it still reports itself as the leader.
-func AwaitLeader(ctx context.Context, get StatusFunc) (server.ClusterStatus, error) {
+func AwaitLeader(ctx context.Context, get StatusFunc) (adminapi.ClusterStatus, error) {
 	for end := time.Now().Add(2 * time.Second); ; {
 		status, err := get(ctx)
 		majority := 2*countReachable(status.Members) > len(status.Members)

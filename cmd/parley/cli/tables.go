@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/cmd/parley/server"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 )
 
 // PrintNames prints a name on each line.
@@ -24,7 +24,7 @@ func PrintNames(w io.Writer, names []string) error {
 }
 
 // PrintTokens prints a token on each line.
-func PrintTokens(out io.Writer, tokens []server.AdminToken) error {
+func PrintTokens(out io.Writer, tokens []adminapi.Token) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	for _, t := range tokens {
 		expires := "never"
@@ -45,7 +45,7 @@ func PrintTokens(out io.Writer, tokens []server.AdminToken) error {
 }
 
 // PrintStatus prints the nodes of a cluster, the round trips between them, and any advice.
-func PrintStatus(out io.Writer, status server.ClusterStatus) error {
+func PrintStatus(out io.Writer, status adminapi.ClusterStatus) error {
 	if err := printMembers(out, status.Members); err != nil {
 		return err
 	}

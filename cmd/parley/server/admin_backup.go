@@ -3,27 +3,48 @@ package server
 import (
 	"bufio"
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
+	"log/slog"
 	"mime/multipart"
+	"net/http"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/progress"
 )
 
-// BackupRequest is the argument of the action "backup".
-type BackupRequest struct {
-	fsm.BackupSummary // the base of an incremental backup; zero for a full backup
-
-	// Boundary, if set, requests a MIME multipart response with this boundary and two parts: the
-	// backup, and the files attached to its messages.
-	Boundary string          `json:"boundary,omitempty"`
-	Has      []parley.FileID `json:"has,omitempty"` // files that the client already has
+// sendBackup streams a backup, with no limit on its total duration. If the backup fails after its
+// first byte, the connection is aborted so that the client sees a truncated response.
+func (v *server) sendBackup(w http.ResponseWriter, r *http.Request, audit *slog.Logger) {
+	out := &streamWriter{out: w, conn: http.NewResponseController(w), closing: v.admin.closing}
+	var request adminapi.BackupRequest
+	body := progress.NewReader(http.MaxBytesReader(w, r.Body, maxBackupRequest), out.conn.SetReadDeadline, adminapi.Timeout)
+	err := json.NewDecoder(body).Decode(&request)
+	if err == nil || errors.Is(err, io.EOF) {
+		ctx, cancel := context.WithTimeout(r.Context(), adminapi.Timeout)
+		defer cancel()
+		err = v.backup(ctx, out, request)
+	}
+	audit.Info("audit", "bytes", out.sent, "result", describeOutcome(err))
+	switch {
+	case err != nil && out.sent == 0:
+		writeJSON(w, nil, err)
+	case err != nil:
+		panic(http.ErrAbortHandler)
+	}
 }
 
 // backup writes a backup to w, with the attached files if r asks for them. ctx limits only the time
 // until the first byte.
-func (v *server) backup(ctx context.Context, w io.Writer, r BackupRequest) error {
+func (v *server) backup(ctx context.Context, w io.Writer, r adminapi.BackupRequest) error {
 	if r.Boundary == "" {
 		return v.node.Backup(ctx, w, r.BackupSummary, nil)
 	}
@@ -49,4 +70,31 @@ func (v *server) backup(ctx context.Context, w io.Writer, r BackupRequest) error
 		return err
 	}
 	return errors.Join(parts.Close(), out.Flush())
+}
+
+func (v *server) getBackupOrigin(ctx context.Context, _ adminapi.None) (fsm.BackupOrigin, error) {
+	return v.node.BackupOrigin(ctx)
+}
+
+// lastBackupFile is a file in the data directory whose modification time records the last complete
+// backup from this node.
+const lastBackupFile = "last-backup"
+
+func (v *server) recordBackup(_ context.Context, _ adminapi.None) (adminapi.BackupRecord, error) {
+	now := time.Now().UTC().Format(time.RFC3339)
+	err := os.WriteFile(filepath.Join(v.settings.Node.Dir, lastBackupFile), []byte(now+"\n"), 0o600)
+	return adminapi.BackupRecord{Files: v.node.NamedFiles(), Time: now}, err
+}
+
+// registerBackupMetric adds the metric for the age of backups.
+func (v *server) registerBackupMetric() {
+	v.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "parley_backup_time_seconds", Help: "Unix time of the newest complete backup from this node, or 0.",
+	}, func() float64 {
+		info, err := os.Stat(filepath.Join(v.settings.Node.Dir, lastBackupFile))
+		if err != nil {
+			return 0
+		}
+		return float64(info.ModTime().Unix())
+	}))
 }

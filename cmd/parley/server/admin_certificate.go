@@ -5,60 +5,27 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/server/acme"
 	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// CertificateStatus is the result of the action "certificate-status": the certificate that the
-// answering node shows to clients, and the state of the cluster's orders. It needs no majority.
-type CertificateStatus struct {
-	Names      []string  `json:"names"`
-	Issuer     string    `json:"issuer"`
-	Expires    time.Time `json:"expires"`
-	SelfSigned bool      `json:"self_signed"`
-	acme.Status
-}
-
-// AdminChains is the result of the action "certificate-pem".
-type AdminChains struct {
-	PEM     string            `json:"pem"`               // the distinct chains that the nodes serve, without keys
-	Missing map[string]string `json:"missing,omitempty"` // the nodes whose chain is not among them, with the reason
-}
-
-// AdminUpload is the result of the action "certificate-upload". The cluster has stored the certificate,
-// whatever the nodes serve.
-type AdminUpload struct {
-	Serving    []string          `json:"serving"`               // the nodes that show it to clients
-	NotServing map[string]string `json:"not_serving,omitempty"` // the others, with the reason
-}
-
-// certificateActions returns the admin actions for the certificate for clients, by name.
-func (v *server) certificateActions() map[string]adminAction {
-	return map[string]adminAction{
-		"certificate-status": v.certificateStatus,
-		"certificate-pem":    v.certificateChains,
-		"certificate-upload": v.uploadCertificate,
-		"certificate-order":  v.requestOrder,
-	}
-}
-
-func (v *server) certificateStatus(context.Context, AdminArgs) (any, error) {
+func (v *server) certificateStatus(_ context.Context, _ adminapi.None) (adminapi.CertificateStatus, error) {
 	if v.clientCert == nil {
-		return nil, parley.Errorf(parley.CodeBadRequest,
+		return adminapi.CertificateStatus{}, parley.Errorf(parley.CodeBadRequest,
 			"this node has no certificate for clients, because it runs with --client-plaintext")
 	}
 	leaf := v.clientCert.Leaf()
-	return CertificateStatus{
+	return adminapi.CertificateStatus{
 		Names: certs.Names(leaf), Issuer: leaf.Issuer.String(), Expires: leaf.NotAfter, SelfSigned: certs.IsSelfSigned(leaf),
 		Status: acme.StatusOf(v.acmeConfig()),
 	}, nil
 }
 
-func (v *server) certificateChains(ctx context.Context, _ AdminArgs) (any, error) {
+func (v *server) certificateChains(ctx context.Context, _ adminapi.None) (adminapi.Chains, error) {
 	var chains [][]byte
 	missing := make(map[string]string)
 	for name, r := range v.collectReports(ctx, reportRequest{}) {
@@ -68,33 +35,33 @@ func (v *server) certificateChains(ctx context.Context, _ AdminArgs) (any, error
 		chains = append(chains, r.Chain)
 	}
 	if len(chains) == 0 {
-		return nil, parley.Errorf(parley.CodeNoQuorum, "this node is not in a cluster yet: its log says what it waits for")
+		return adminapi.Chains{}, parley.Errorf(parley.CodeNoQuorum, "this node is not in a cluster yet: its log says what it waits for")
 	}
 	slices.SortFunc(chains, bytes.Compare)
-	return AdminChains{string(bytes.Join(slices.CompactFunc(chains, bytes.Equal), nil)), missing}, nil
+	return adminapi.Chains{PEM: string(bytes.Join(slices.CompactFunc(chains, bytes.Equal), nil)), Missing: missing}, nil
 }
 
 // requestOrder makes the leader forget its waits and the refused names. It orders only if something is due.
-func (v *server) requestOrder(ctx context.Context, _ AdminArgs) (any, error) {
+func (v *server) requestOrder(ctx context.Context, _ adminapi.None) (adminapi.None, error) {
 	if !v.settings.orders() {
-		return nil, parley.Errorf(parley.CodeBadRequest,
+		return adminapi.None{}, parley.Errorf(parley.CodeBadRequest,
 			"this node orders no certificate: that needs --domain, and none of --acme none, --client-cert and --client-plaintext")
 	}
-	return struct{}{}, v.changeCertificate(ctx, certificateChange{})
+	return adminapi.None{}, v.changeCertificate(ctx, certificateChange{})
 }
 
-func (v *server) uploadCertificate(ctx context.Context, a AdminArgs) (any, error) {
+func (v *server) uploadCertificate(ctx context.Context, req adminapi.UploadRequest) (adminapi.Upload, error) {
 	if err := v.catchUp(ctx); err != nil { // the check needs the current nodes
-		return nil, err
+		return adminapi.Upload{}, err
 	}
-	cert, err := acme.CheckUpload(v.acmeConfig(), []byte(a.Chain), []byte(a.PrivateKey))
+	cert, err := acme.CheckUpload(v.acmeConfig(), []byte(req.Chain), []byte(req.PrivateKey))
 	if err != nil {
-		return nil, parley.Errorf(parley.CodeBadRequest, "%v", err)
+		return adminapi.Upload{}, parley.Errorf(parley.CodeBadRequest, "%v", err)
 	}
 	if err := v.changeCertificate(ctx, certificateChange{&cert}); err != nil {
-		return nil, err
+		return adminapi.Upload{}, err
 	}
-	result := AdminUpload{Serving: []string{}, NotServing: make(map[string]string)}
+	result := adminapi.Upload{Serving: []string{}, NotServing: make(map[string]string)}
 	reports := v.collectReports(ctx, reportRequest{Await: v.node.Certificates().Current.Index})
 	for _, name := range slices.Sorted(maps.Keys(reports)) {
 		switch r := reports[name]; {
@@ -128,9 +95,9 @@ func (v *server) catchUp(ctx context.Context) error {
 	return retryDuringElection(ctx, func() error { return v.node.CatchUp(ctx) })
 }
 
-// retryDuringElection calls f again while it fails for want of a leader, for a third of AdminTimeout.
+// retryDuringElection calls f again while it fails for want of a leader, for a third of adminapi.Timeout.
 func retryDuringElection(ctx context.Context, f func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, AdminTimeout/3)
+	ctx, cancel := context.WithTimeout(ctx, adminapi.Timeout/3)
 	defer cancel()
 	for {
 		err := f()

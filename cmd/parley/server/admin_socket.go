@@ -1,13 +1,13 @@
 package server
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"net"
 	"net/http"
 	_ "net/http/pprof" // handles /debug/pprof/ in http.DefaultServeMux
@@ -19,148 +19,81 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/progress"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 )
 
-// AdminArgs are the arguments of an admin action. Each action uses only some of the fields.
-type AdminArgs struct {
-	Node string `json:"node,omitempty"`
-	User string `json:"user,omitempty"`
-	Room string `json:"room,omitempty"`
-	Role string `json:"role,omitempty"` // in the room: member, speaker, moderator or owner
-	ID   string `json:"id,omitempty"`   // of the token or invitation to revoke
-	Uses uint32 `json:"uses,omitempty"` // how many users a new invitation can create
-
-	Admin bool `json:"admin,omitempty"` // the user of a new invitation becomes an administrator
-	// Expires is the lifetime of a new invitation or reset link, such as "7d" or "12h". "" means 7 days for
-	// an invitation, and a day for a reset link. An invitation with "0" never expires.
-	Expires string `json:"expires,omitempty"`
-
-	Key   string `json:"key,omitempty"`   // the policy setting to change
-	Value string `json:"value,omitempty"` // the new value of that setting
-
-	Pattern string           `json:"pattern,omitempty"` // regular expression that selects users or rooms
-	After   string           `json:"after,omitempty"`   // pagination cursor: resume after this user name
-	From    parley.MessageID `json:"from,omitempty"`    // pagination cursor: resume erasing at this message
-
-	Force          bool `json:"force,omitempty"`           // drain even if the other nodes have no majority
-	RevokeTokens   bool `json:"revoke_tokens,omitempty"`   // when setting a password
-	RevokeWebhooks bool `json:"revoke_webhooks,omitempty"` // when disabling a user
-
-	Password string `json:"password,omitempty"` // never logged
-
-	Chain      string `json:"chain,omitempty"`       // of a certificate to upload, as PEM
-	PrivateKey string `json:"private_key,omitempty"` // of that certificate, as PEM; never logged
-
-	// The provider for single sign-on; see [parley.SSOProvider].
-	ProviderName string `json:"provider_name,omitempty"` // "": the issuer's host
-	Issuer       string `json:"issuer,omitempty"`
-	ClientID     string `json:"client_id,omitempty"`
-	ClientSecret string `json:"client_secret,omitempty"` // never logged
-	Group        string `json:"group,omitempty"`
-
-	Address string    `json:"address,omitempty"` // the email address of a user
-	Staff   []string  `json:"staff,omitempty"`   // the address or the "sub" of all who work at the company
-	Since   time.Time `json:"since,omitzero"`    // when a break-in may have begun
-	Yes     bool      `json:"yes,omitempty"`     // confirms an action that affects many users
+// adminHandler serves one action. It writes one line to audit, which already says who has asked for what.
+type adminHandler struct {
+	action string
+	serve  func(w http.ResponseWriter, r *http.Request, audit *slog.Logger)
 }
 
-// ErrorReply is the JSON object for an error.
-type ErrorReply struct {
-	Error struct {
-		Code   parley.Code   `json:"code"`
-		Name   string        `json:"name"`   // of the code
-		Reason parley.Reason `json:"reason"` // the exact cause
-		Detail string        `json:"detail"`
-	} `json:"error"`
-}
-
-// NewErrorReply returns the reply for an error.
-func NewErrorReply(err error) (e ErrorReply) {
-	e.Error.Code = parley.CodeOf(err)
-	e.Error.Name = e.Error.Code.String()
-	e.Error.Reason = parley.ReasonOf(err)
-	e.Error.Detail = err.Error()
-	return e
-}
-
-// LogValue implements [slog.LogValuer] for the audit log. It omits passwords and keys.
-func (a AdminArgs) LogValue() slog.Value {
-	var attrs []slog.Attr
-	for _, f := range []struct{ name, value string }{
-		{"node", a.Node}, {"room", a.Room}, {"user", a.User}, {"role", a.Role}, {"id", a.ID},
-		{"key", a.Key}, {"value", a.Value}, {"pattern", a.Pattern}, {"after", a.After}, {"expires", a.Expires},
-		{"issuer", a.Issuer}, {"client_id", a.ClientID}, {"group", a.Group}, {"address", a.Address},
-	} {
-		if f.value != "" {
-			attrs = append(attrs, slog.String(f.name, f.value))
+// handle returns the handler that decodes an action's request, passes it to run, and sends the result.
+func handle[Request, Result any](
+	action adminapi.Action[Request, Result], run func(context.Context, Request) (Result, error),
+) adminHandler {
+	return adminHandler{action.Name, func(w http.ResponseWriter, r *http.Request, audit *slog.Logger) {
+		var request Request
+		var result Result
+		err := readRequest(w, r, &request)
+		if err == nil {
+			ctx, cancel := context.WithTimeout(r.Context(), adminapi.Timeout)
+			defer cancel()
+			result, err = run(ctx, request)
 		}
-	}
-	if len(a.Staff) > 0 {
-		attrs = append(attrs, slog.Int("staff", len(a.Staff)))
-	}
-	if !a.Since.IsZero() {
-		attrs = append(attrs, slog.Time("since", a.Since))
-	}
-	if a.Yes {
-		attrs = append(attrs, slog.Bool("yes", true))
-	}
-	if a.Force {
-		attrs = append(attrs, slog.Bool("force", true))
-	}
-	if a.Admin {
-		attrs = append(attrs, slog.Bool("admin", true))
-	}
-	if a.Uses > 0 {
-		attrs = append(attrs, slog.Uint64("uses", uint64(a.Uses)))
-	}
-	if a.RevokeTokens {
-		attrs = append(attrs, slog.Bool("revoke_tokens", true))
-	}
-	if a.RevokeWebhooks {
-		attrs = append(attrs, slog.Bool("revoke_webhooks", true))
-	}
-	return slog.GroupValue(attrs...)
+		audit.Info("audit", "args", adminapi.AuditValue(request), "result", describeOutcome(err))
+		writeJSON(w, result, err)
+	}}
 }
 
-// adminAction handles one endpoint of the admin API. Its result is sent as JSON.
-type adminAction func(ctx context.Context, a AdminArgs) (result any, err error)
+// readRequest decodes the body of r. It refuses unknown fields, because an action that ignored a misspelled
+// option would report success without having done what was asked.
+func readRequest(w http.ResponseWriter, r *http.Request, request any) error {
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxAdminRequest))
+	if err == nil {
+		decoder := json.NewDecoder(bytes.NewReader(body))
+		decoder.DisallowUnknownFields()
+		err = decoder.Decode(request)
+	}
+	if err != nil {
+		return parley.Errorf(parley.CodeBadRequest, "arguments: %v", err)
+	}
+	return nil
+}
 
-// backupAction writes a backup.
-type backupAction func(ctx context.Context, w io.Writer, r BackupRequest) error
+// describeOutcome returns the result of an action for the audit log.
+func describeOutcome(err error) string {
+	if err != nil {
+		return err.Error()
+	}
+	return "ok"
+}
 
-// adminServer serves the admin API over HTTP. A request is POST /v1/ACTION with AdminArgs as its
-// JSON body. It listens on a Unix socket that only root and the node's user can open. Each
-// action writes an audit line to the log: who, what, and the result.
-//
-// POST /v1/backup streams a backup instead of JSON; its body is a BackupRequest or empty. A client
-// that has stored the backup then posts "backup-done". POST /v1/compact streams JSON lines; see
-// [AdminCompaction]. Go's profiles are under /debug/pprof/.
+// adminServer serves the actions of package adminapi, and Go's profiles under /debug/pprof/. It listens on
+// a Unix socket that only root and the node's user can open. Each request writes an audit line to the
+// log: who, what, and the result.
 type adminServer struct {
-	log     *slog.Logger
-	actions map[string]adminAction
-	backup  backupAction
-	compact compactAction
-	closing context.Context // canceled on shutdown, to abort running backups
-	server  *http.Server
-	socket  string         // path; "" if there is none
-	serving sync.WaitGroup // the goroutine that accepts connections
+	log      *slog.Logger
+	handlers []adminHandler
+	closing  context.Context // canceled on shutdown, to abort running backups
+	server   *http.Server
+	socket   string         // path; "" if there is none
+	serving  sync.WaitGroup // the goroutine that accepts connections
 }
 
 const (
-	maxAdminRequest  = 32 << 20         // maximum bytes of a request; enough for the addresses of a million people
-	maxBackupRequest = 256 << 20        // maximum bytes of a BackupRequest; enough for a state of 128 GiB
-	AdminTimeout     = 30 * time.Second // maximum time of an action
+	maxAdminRequest  = 32 << 20  // maximum bytes of a request; enough for the addresses of a million people
+	maxBackupRequest = 256 << 20 // maximum bytes of a request for a backup; enough for a state of 128 GiB
 )
 
-func newAdminServer(log *slog.Logger, actions map[string]adminAction, backup backupAction) *adminServer {
+func newAdminServer(log *slog.Logger, handlers []adminHandler) *adminServer {
 	closing, stop := context.WithCancel(context.Background())
-	a := &adminServer{log: log, actions: actions, backup: backup, closing: closing}
+	a := &adminServer{log: log, handlers: handlers, closing: closing}
 	a.server = &http.Server{
 		Handler:           a,
 		ReadHeaderTimeout: 5 * time.Second,
-		ReadTimeout:       AdminTimeout,
-		WriteTimeout:      2 * AdminTimeout,
+		ReadTimeout:       adminapi.Timeout,
+		WriteTimeout:      2 * adminapi.Timeout,
 		IdleTimeout:       time.Minute,
 		MaxHeaderBytes:    16 << 10,
 		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelWarn),
@@ -219,63 +152,42 @@ func (a *adminServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.DefaultServeMux.ServeHTTP(w, r)
 		return
 	}
-	if err == nil && r.Method == http.MethodPost && r.URL.Path == "/v1/backup" {
-		a.sendBackup(w, r, who)
-		return
-	}
-	if err == nil && r.Method == http.MethodPost && r.URL.Path == "/v1/compact" {
-		a.sendCompaction(w, r, who)
-		return
-	}
-	var args AdminArgs
-	var result any
+	audit := a.log.With("who", who, "what", name)
+	var handler adminHandler
 	if err == nil {
-		result, err = a.run(w, r, name, &args)
+		handler, err = a.findHandler(r)
 	}
-	outcome := "ok"
 	if err != nil {
-		outcome = err.Error()
+		audit.Info("audit", "result", describeOutcome(err))
+		writeJSON(w, nil, err)
+		return
 	}
-	a.log.Info("audit", "who", who, "what", name, "args", args, "result", outcome)
-	writeJSON(w, result, err)
+	handler.serve(w, r, audit)
+}
+
+func (a *adminServer) findHandler(r *http.Request) (adminHandler, error) {
+	i := slices.IndexFunc(a.handlers, func(h adminHandler) bool { return r.URL.Path == adminapi.PathPrefix+h.action })
+	switch {
+	case i < 0:
+		return adminHandler{}, parley.Errorf(parley.CodeUnsupported,
+			"no action %.80q: use %s and one of %v", r.URL.Path, adminapi.PathPrefix, adminapi.Names())
+	case r.Method != http.MethodPost:
+		return adminHandler{}, parley.Errorf(parley.CodeBadRequest, "method %.20s: an action needs POST", r.Method)
+	}
+	return a.handlers[i], nil
 }
 
 func writeJSON(w http.ResponseWriter, result any, err error) {
 	w.Header().Set("Content-Type", "application/json")
 	if err != nil {
 		w.WriteHeader(http.StatusBadRequest)
-		result = NewErrorReply(err)
+		result = adminapi.NewErrorReply(err)
 	}
 	_ = json.NewEncoder(w).Encode(result)
 }
 
-// sendBackup streams a backup, with no limit on its total duration. If the backup fails after its
-// first byte, the connection is aborted so that the client sees a truncated response.
-func (a *adminServer) sendBackup(w http.ResponseWriter, r *http.Request, who string) {
-	out := &streamWriter{out: w, conn: http.NewResponseController(w), closing: a.closing}
-	var request BackupRequest
-	body := progress.NewReader(http.MaxBytesReader(w, r.Body, maxBackupRequest), out.conn.SetReadDeadline, AdminTimeout)
-	err := json.NewDecoder(body).Decode(&request)
-	if err == nil || errors.Is(err, io.EOF) {
-		ctx, cancel := context.WithTimeout(r.Context(), AdminTimeout)
-		defer cancel()
-		err = a.backup(ctx, out, request)
-	}
-	outcome := "ok"
-	if err != nil {
-		outcome = err.Error()
-	}
-	a.log.Info("audit", "who", who, "what", "backup", "bytes", out.sent, "result", outcome)
-	switch {
-	case err != nil && out.sent == 0:
-		writeJSON(w, nil, err)
-	case err != nil:
-		panic(http.ErrAbortHandler)
-	}
-}
-
 // streamWriter writes a long HTTP response. It fails if the node shuts down or if the
-// client reads nothing for AdminTimeout. A stalled backup must not last forever, because its read
+// client reads nothing for adminapi.Timeout. A stalled backup must not last forever, because its read
 // transaction keeps the state database from reusing free pages.
 type streamWriter struct {
 	out     io.Writer
@@ -288,33 +200,12 @@ func (s *streamWriter) Write(p []byte) (int, error) {
 	if s.closing.Err() != nil {
 		return 0, errStopping
 	}
-	if err := s.conn.SetWriteDeadline(time.Now().Add(AdminTimeout)); err != nil {
+	if err := s.conn.SetWriteDeadline(time.Now().Add(adminapi.Timeout)); err != nil {
 		return 0, err
 	}
 	n, err := s.out.Write(p)
 	s.sent += int64(n)
 	return n, err
-}
-
-func (a *adminServer) run(w http.ResponseWriter, r *http.Request, name string, args *AdminArgs) (any, error) {
-	action := a.actions[name]
-	switch {
-	case action == nil || r.URL.Path != "/v1/"+name:
-		return nil, parley.Errorf(parley.CodeUnsupported,
-			"no action %.80q: use /v1/ and one of %v", r.URL.Path, slices.Sorted(maps.Keys(a.actions)))
-	case r.Method != http.MethodPost:
-		return nil, parley.Errorf(parley.CodeBadRequest, "method %.20s: an action needs POST", r.Method)
-	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxAdminRequest))
-	if err == nil {
-		err = json.Unmarshal(body, args)
-	}
-	if err != nil {
-		return nil, parley.Errorf(parley.CodeBadRequest, "arguments: %v", err)
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), AdminTimeout)
-	defer cancel()
-	return action(ctx, *args)
 }
 
 // authenticateAdmin returns the identity of a request's sender for the audit log, and an error if

@@ -9,73 +9,42 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/transport/auth/openid"
 )
 
-// ssoActions returns the actions for single sign-on.
-func (v *server) ssoActions() map[string]adminAction {
-	return map[string]adminAction{
-		"sso":     func(ctx context.Context, _ AdminArgs) (any, error) { return v.ssoLogin(ctx) },
-		"sso-set": func(ctx context.Context, a AdminArgs) (any, error) { return v.setSSO(ctx, a) },
-		"sso-off": func(ctx context.Context, _ AdminArgs) (any, error) {
-			return v.changeSSOLogin(ctx, parley.SSOProvider{})
-		},
-		"sso-revoke": func(ctx context.Context, a AdminArgs) (any, error) { return v.revokeSince(ctx, a) },
-		"sso-sync":   func(ctx context.Context, a AdminArgs) (any, error) { return v.syncStaff(ctx, a) },
-		"user-link":  func(ctx context.Context, a AdminArgs) (any, error) { return v.link(ctx, a) },
-		"user-unlink": func(ctx context.Context, a AdminArgs) (any, error) {
-			_, err := do(ctx, v.adminSession, parley.UnlinkSSOIdentity{User: a.User})
-			return map[string]string{"user": a.User}, err
-		},
-	}
-}
-
-// AdminSSO is the result of the actions "sso", "sso-set" and "sso-off".
-// While single sign-on is off, it describes the last provider, if there was one.
-type AdminSSO struct {
-	On           bool               `json:"on"`
-	Name         string             `json:"name,omitempty"`
-	Issuer       string             `json:"issuer,omitempty"`
-	ClientID     string             `json:"client_id,omitempty"`
-	HasSecret    bool               `json:"has_secret,omitempty"`
-	Group        string             `json:"group,omitempty"`
-	RedirectURIs []string           `json:"redirect_uris"`
-	Sync         *parley.SyncStatus `json:"sync,omitempty"`
-}
-
-func (v *server) ssoLogin(ctx context.Context) (AdminSSO, error) {
+func (v *server) getSSO(ctx context.Context, _ adminapi.None) (adminapi.SSO, error) {
 	err := v.catchUp(ctx)
 	s := v.node.SSOSettings()
-	return AdminSSO{
+	return adminapi.SSO{
 		On: s.On(), Name: s.Provider.Name, Issuer: s.Provider.Issuer, ClientID: s.Provider.ClientID, Group: s.Provider.Group,
 		HasSecret: s.Provider.ClientSecret != "", RedirectURIs: v.redirectURIs(), Sync: v.node.SyncStatus(),
 	}, err
 }
 
 // setSSO asks the provider first, so that root finds a mistake before the users do.
-func (v *server) setSSO(ctx context.Context, a AdminArgs) (AdminSSO, error) {
-	issuer, err := url.Parse(a.Issuer)
-	if err != nil || !openid.IsIssuer(a.Issuer) {
-		return AdminSSO{}, parley.Errorf(parley.CodeBadRequest,
-			"%.80q is no issuer: use a URL such as https://login.example.org; http works only for this machine", a.Issuer).
+func (v *server) setSSO(ctx context.Context, req adminapi.SSOProvider) (adminapi.SSO, error) {
+	issuer, err := url.Parse(req.Issuer)
+	if err != nil || !openid.IsIssuer(req.Issuer) {
+		return adminapi.SSO{}, parley.Errorf(parley.CodeBadRequest,
+			"%.80q is no issuer: use a URL such as https://login.example.org; http works only for this machine", req.Issuer).
 			WithReason(parley.ReasonBadPolicy)
 	}
-	if err := new(openid.Client).Check(ctx, a.Issuer); err != nil {
-		return AdminSSO{}, parley.Errorf(parley.CodeBadRequest,
+	if err := new(openid.Client).Check(ctx, req.Issuer); err != nil {
+		return adminapi.SSO{}, parley.Errorf(parley.CodeBadRequest,
 			"%v; nothing has changed: check the issuer, and that the nodes can reach it", err).WithReason(parley.ReasonBadPolicy)
 	}
-	return v.changeSSOLogin(ctx, parley.SSOProvider{
-		Name: cmp.Or(a.ProviderName, issuer.Hostname()), Issuer: a.Issuer,
-		ClientID: a.ClientID, ClientSecret: parley.Secret(a.ClientSecret), Group: a.Group,
+	return v.storeProvider(ctx, parley.SSOProvider{
+		Name: cmp.Or(req.ProviderName, issuer.Hostname()), Issuer: req.Issuer,
+		ClientID: req.ClientID, ClientSecret: parley.Secret(req.ClientSecret), Group: req.Group,
 	})
 }
 
-func (v *server) changeSSOLogin(ctx context.Context, p parley.SSOProvider) (AdminSSO, error) {
-	if _, err := do(ctx, v.adminSession, parley.SetSSO{Provider: p}); err != nil {
-		return AdminSSO{}, err
+func (v *server) storeProvider(ctx context.Context, p parley.SSOProvider) (adminapi.SSO, error) {
+	if _, err := v.do(ctx, parley.SetSSO{Provider: p}); err != nil {
+		return adminapi.SSO{}, err
 	}
-	return v.ssoLogin(ctx)
+	return v.getSSO(ctx, adminapi.None{})
 }
 
 // redirectURIs returns the URLs of the web client, spelled as a browser does: providers compare them exactly.
@@ -99,52 +68,46 @@ func (v *server) redirectURIs() []string {
 	return uris
 }
 
-// AdminLink is the result of the action "user-link".
-type AdminLink struct {
-	User    string `json:"user"`
-	Address string `json:"address"`
-	Linked  bool   `json:"linked"` // the user has a person already; otherwise it is reserved for the address
-}
-
-func (v *server) link(ctx context.Context, a AdminArgs) (AdminLink, error) {
-	if _, err := do(ctx, v.adminSession, parley.SetSSOAddress{User: a.User, Address: a.Address}); err != nil {
-		return AdminLink{}, err
+func (v *server) linkUser(ctx context.Context, req adminapi.LinkRequest) (adminapi.SSOIdentity, error) {
+	if _, err := v.do(ctx, parley.SetSSOAddress{User: req.User, Address: req.Address}); err != nil {
+		return adminapi.SSOIdentity{}, err
 	}
 	if err := v.catchUp(ctx); err != nil {
-		return AdminLink{}, err
+		return adminapi.SSOIdentity{}, err
 	}
-	account, err := v.node.Account(a.User)
-	return AdminLink{User: account.Name, Address: account.SSOAddress, Linked: account.SSOLinked}, err
+	account, err := v.node.Account(req.User)
+	return adminapi.SSOIdentity{User: account.Name, Address: account.SSOAddress, Linked: account.SSOLinked}, err
 }
 
-// AdminRevocation is the result of the action "sso-revoke".
-type AdminRevocation struct {
-	Since       time.Time            `json:"since"`
-	Revoked     bool                 `json:"revoked"`     // false without AdminArgs.Yes: nothing has changed
-	Credentials []fsm.NewCredentials `json:"credentials"` // as found just before the revocation
-	Linked      []string             `json:"linked"`      // the users who were linked since then; they stay
-}
-
-// revokeSince lists what a [parley.RevokeSince] ends, and runs it if a.Yes is set.
-func (v *server) revokeSince(ctx context.Context, a AdminArgs) (AdminRevocation, error) {
-	r := AdminRevocation{Since: a.Since, Revoked: a.Yes, Linked: []string{}}
+// revokeSince lists what a [parley.RevokeSince] ends, and runs it if req.Yes is set.
+func (v *server) revokeSince(ctx context.Context, req adminapi.RevokeSinceRequest) (adminapi.Revocation, error) {
+	r := adminapi.Revocation{Since: req.Since, Revoked: req.Yes, Linked: []string{}}
 	err := v.catchUp(ctx)
 	if err != nil {
 		return r, err
 	}
-	if now := v.node.Now(); a.Since.IsZero() || a.Since.After(now) {
+	if now := v.node.Now(); req.Since.IsZero() || req.Since.After(now) {
 		return r, parley.Errorf(parley.CodeBadRequest, "since: name a time before the break-in; it is now %s UTC", now.UTC().Format(time.DateTime))
 	}
-	if r.Credentials, err = v.node.CredentialsSince(a.Since); err != nil {
+	if r.Credentials, err = v.node.CredentialsSince(req.Since); err != nil {
 		return r, err
 	}
 	for _, l := range v.node.SSOIdentities() {
-		if !l.Created.Before(a.Since) {
+		if !l.Created.Before(req.Since) {
 			r.Linked = append(r.Linked, l.User)
 		}
 	}
-	if a.Yes {
-		_, err = do(ctx, v.adminSession, parley.RevokeSince{Since: a.Since})
+	if req.Yes {
+		_, err = v.do(ctx, parley.RevokeSince{Since: req.Since})
 	}
 	return r, err
+}
+
+func (v *server) unlinkUser(ctx context.Context, req adminapi.UserName) (adminapi.UserName, error) {
+	_, err := v.do(ctx, parley.UnlinkSSOIdentity{User: req.User})
+	return req, err
+}
+
+func (v *server) turnOffSSO(ctx context.Context, _ adminapi.None) (adminapi.SSO, error) {
+	return v.storeProvider(ctx, parley.SSOProvider{})
 }

@@ -11,35 +11,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/fsm"
 )
 
-// AdminSync is the result of the action "sso-sync".
-type AdminSync struct {
-	Staying  int           `json:"staying"`  // the number of enabled linked users who are in the list
-	Disabled []AdminLeaver `json:"disabled"` // by this action
-	// Shared are the addresses in the list that several enabled users have. One of them may have left.
-	Shared []string `json:"shared_addresses,omitempty"`
-	// StillDisabled are the users in the list who were disabled before. A list enables nobody.
-	StillDisabled []string `json:"still_disabled,omitempty"`
-	// Unknown are the entries that are neither an address nor the sub of a linked user, if somebody was disabled.
-	// Each is the sub of a person who has never logged in, or a word from a script that has failed.
-	Unknown []string `json:"unknown_subs,omitempty"`
-}
-
-// AdminLeaver is a user whom the action "sso-sync" has disabled.
-type AdminLeaver struct {
-	User     string       `json:"user"`
-	Address  string       `json:"address"`  // "" if the provider has verified none
-	Webhooks []AdminToken `json:"webhooks"` // they are still valid
-}
-
-// syncStaff disables the linked users who are not in a.Staff. It enables nobody, and needs no provider.
-func (v *server) syncStaff(ctx context.Context, a AdminArgs) (AdminSync, error) {
+// syncStaff disables the linked users who are not in req.Staff. It enables nobody, and needs no provider.
+func (v *server) syncStaff(ctx context.Context, req adminapi.SyncRequest) (adminapi.Sync, error) {
 	if err := v.catchUp(ctx); err != nil {
-		return AdminSync{}, err
+		return adminapi.Sync{}, err
 	}
-	plan, err := planSync(v.node.SSOIdentities(), a.Staff, a.Yes)
+	plan, err := planSync(v.node.SSOIdentities(), req.Staff, req.Yes)
 	if err != nil {
 		return plan, err
 	}
@@ -47,12 +28,12 @@ func (v *server) syncStaff(ctx context.Context, a AdminArgs) (AdminSync, error) 
 		return plan, parley.Errorf(parley.CodeOf(err), "some of %d users may not be disabled, so run the command again: %v",
 			len(plan.Disabled), err).WithReason(parley.ReasonOf(err))
 	}
-	_, err = do(ctx, v.adminSession, parley.RecordSync{})
+	_, err = v.do(ctx, parley.RecordSync{})
 	return plan, err
 }
 
 // disableLeavers disables users, and fills in their webhooks.
-func (v *server) disableLeavers(ctx context.Context, leavers []AdminLeaver) error {
+func (v *server) disableLeavers(ctx context.Context, leavers []adminapi.Leaver) error {
 	var commands []parley.Command
 	for _, l := range leavers {
 		commands = append(commands, parley.SetDisabled{User: l.User, Disabled: true})
@@ -65,7 +46,7 @@ func (v *server) disableLeavers(ctx context.Context, leavers []AdminLeaver) erro
 		if err != nil {
 			return err
 		}
-		leavers[i].Webhooks = DescribeTokens(slices.DeleteFunc(account.Tokens, func(t parley.Token) bool { return !t.IsWebhook() }))
+		leavers[i].Webhooks = adminapi.DescribeTokens(slices.DeleteFunc(account.Tokens, func(t parley.Token) bool { return !t.IsWebhook() }))
 	}
 	return nil
 }
@@ -76,8 +57,8 @@ const fewLeavers = 3
 
 // planSync decides whom a list of addresses and subjects disables. It refuses a list that looks like the
 // output of a failed script. yes confirms one that disables many, or all.
-func planSync(links []fsm.SSOIdentity, staff []string, yes bool) (AdminSync, error) {
-	plan := AdminSync{Disabled: []AdminLeaver{}}
+func planSync(links []fsm.SSOIdentity, staff []string, yes bool) (adminapi.Sync, error) {
+	plan := adminapi.Sync{Disabled: []adminapi.Leaver{}}
 	addresses, subjects, err := parseStaff(staff)
 	if err != nil {
 		return plan, err
@@ -101,7 +82,7 @@ func planSync(links []fsm.SSOIdentity, staff []string, yes bool) (AdminSync, err
 				plan.Shared = append(plan.Shared, l.Address)
 			}
 		default:
-			plan.Disabled = append(plan.Disabled, AdminLeaver{User: l.User, Address: l.Address})
+			plan.Disabled = append(plan.Disabled, adminapi.Leaver{User: l.User, Address: l.Address})
 		}
 	}
 	leaving := len(plan.Disabled)
@@ -156,7 +137,7 @@ func parseStaff(staff []string) (addresses, subjects map[string]bool, err error)
 }
 
 // nameSome names the first leavers, and counts the others.
-func nameSome(leavers []AdminLeaver) string {
+func nameSome(leavers []adminapi.Leaver) string {
 	const most = 20
 	var names []string
 	for _, l := range leavers[:min(most, len(leavers))] {

@@ -7,24 +7,16 @@ import (
 	"strings"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 )
 
-// ClusterStatus lists the nodes of a cluster and their warnings.
-type ClusterStatus struct {
-	Members    []parley.Node      `json:"members"`
-	RoundTrips []parley.RoundTrip `json:"round_trips,omitempty"`
-	Advice     string             `json:"advice,omitempty"` // needs no attention, unlike a warning
-	Warnings   []string           `json:"warnings,omitempty"`
-	Sync       *parley.SyncStatus `json:"sso_sync,omitempty"`
-}
-
 // GetStatus gets the status from a node. The nodes are in the order of their names.
-func GetStatus(ctx context.Context, s parley.Service) (ClusterStatus, error) {
+func GetStatus(ctx context.Context, s parley.Service) (adminapi.ClusterStatus, error) {
 	res, err := parley.Ask(ctx, s, parley.Status{})
 	if err != nil {
-		return ClusterStatus{}, err
+		return adminapi.ClusterStatus{}, err
 	}
-	status := ClusterStatus{
+	status := adminapi.ClusterStatus{
 		Members:    append([]parley.Node{}, res.Nodes...), // [] in JSON if there is none
 		RoundTrips: res.RoundTrips,
 		Advice:     res.Advice,

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/local"
 	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/internal/wait"
@@ -16,7 +17,7 @@ import (
 // AddToken runs 'parley member add' on a member, and returns the token for name.
 func AddToken(t *testing.T, member *local.Node, name string) server.JoinToken {
 	t.Helper()
-	var added server.AdminJoinToken
+	var added adminapi.JoinToken
 	if err := json.Unmarshal([]byte(MustAdmin(t, member, "member", "add", name, "--json")), &added); err != nil {
 		t.Fatal(err)
 	}

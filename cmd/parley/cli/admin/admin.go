@@ -1,15 +1,14 @@
 package admin
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/cmd/parley/server"
 )
 
 // adminCmd holds the flags of 'parley admin' and 'parley member'.
@@ -22,26 +21,22 @@ type adminCmd struct {
 
 func (r *adminCmd) addFlags(cmd *cobra.Command) {
 	f := cmd.PersistentFlags()
-	f.StringVar(&r.socket, "admin-socket", "parley-data/n1/"+server.AdminSocketName,
+	f.StringVar(&r.socket, "admin-socket", "parley-data/n1/"+adminapi.SocketName,
 		"admin `socket` in the data directory of the node")
-	f.DurationVar(&r.timeout, "timeout", server.AdminTimeout, cli.TimeoutUsage)
+	f.DurationVar(&r.timeout, "timeout", adminapi.Timeout, cli.TimeoutUsage)
 	f.BoolVar(&r.json, "json", false, "print one JSON object")
 }
 
 // client returns the client for the node that the flags name.
-func (r *adminCmd) client() cli.AdminClient {
-	return cli.AdminClient{Socket: r.socket, Timeout: r.timeout}
-}
-
-// call runs an admin action; see [cli.AdminClient.Call].
-func (r *adminCmd) call(ctx context.Context, action string, args server.AdminArgs, result any) error {
-	return r.client().Call(ctx, action, args, result)
+func (r *adminCmd) client() adminapi.Client {
+	return adminapi.Client{Socket: r.socket, Timeout: r.timeout}
 }
 
 // runAction runs an action and prints its result, as JSON or with show.
-func runAction[T any](cmd *cobra.Command, r *adminCmd, action string, args server.AdminArgs, show func(T) error) error {
-	var result T
-	err := r.call(cmd.Context(), action, args, &result)
+func runAction[Request, Result any](
+	cmd *cobra.Command, r *adminCmd, action adminapi.Action[Request, Result], request Request, show func(Result) error,
+) error {
+	result, err := action.Call(cmd.Context(), r.client(), request)
 	switch {
 	case err != nil:
 		return r.ReportJSON(r.json, err)
@@ -51,15 +46,19 @@ func runAction[T any](cmd *cobra.Command, r *adminCmd, action string, args serve
 	return show(result)
 }
 
-// printValue returns a show function for runAction. It expects a result with a single string field,
-// and prints that field with format.
-func (r *adminCmd) printValue(format string) func(map[string]string) error {
-	return func(result map[string]string) (err error) {
-		for _, value := range result {
-			_, err = fmt.Fprintf(r.Stdout, format+"\n", cli.Escape(value))
-		}
-		return err
-	}
+// printValue prints a line with one value, which it escapes.
+func (r *adminCmd) printValue(format, value string) error {
+	_, err := fmt.Fprintf(r.Stdout, format+"\n", cli.Escape(value))
+	return err
+}
+
+// showUser returns a show function for runAction that prints the user's name with format.
+func (r *adminCmd) showUser(format string) func(adminapi.UserName) error {
+	return func(res adminapi.UserName) error { return r.printValue(format, res.User) }
+}
+
+func (r *adminCmd) showRevoked(res adminapi.Revoked) error {
+	return r.printValue("revoked %s", res.Revoked)
 }
 
 func newAdminCmd(a *cli.App) *cobra.Command {
@@ -80,7 +79,7 @@ The node logs who did what.`,
 			Short: "Show the node and its cluster",
 			Args:  cli.ExactArgs(),
 			RunE: func(cmd *cobra.Command, _ []string) error {
-				return runAction(cmd, r, "status", server.AdminArgs{}, r.showStatus)
+				return runAction(cmd, r, adminapi.GetStatus, adminapi.None{}, r.showStatus)
 			},
 		},
 		&cobra.Command{
@@ -88,7 +87,9 @@ The node logs who did what.`,
 			Short: "Transfer leadership to a node, or to the best one",
 			Args:  cli.MaxArgs(1),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runAction(cmd, r, "transfer", server.AdminArgs{Node: strings.Join(args, "")}, r.printValue("leader %s"))
+				return runAction(cmd, r, adminapi.TransferLeadership, adminapi.NodeName{Node: strings.Join(args, "")}, func(res adminapi.Leader) error {
+					return r.printValue("leader %s", res.Leader)
+				})
 			},
 		},
 		&cobra.Command{
@@ -99,9 +100,7 @@ all nodes support. After that, no node can go back to an older binary. Without t
 cluster upgrades itself when all nodes have run the new binary for an hour.`,
 			Args: cli.ExactArgs(),
 			RunE: func(cmd *cobra.Command, _ []string) error {
-				return runAction(cmd, r, "upgrade", server.AdminArgs{}, func(res struct {
-					Version uint64 `json:"version"`
-				}) error {
+				return runAction(cmd, r, adminapi.Upgrade, adminapi.None{}, func(res adminapi.StateVersion) error {
 					_, err := fmt.Fprintf(r.Stdout, "version %d\n", res.Version)
 					return err
 				})
@@ -123,14 +122,16 @@ func (r *adminCmd) drainCmd() *cobra.Command {
 The command is refused if the other nodes would have no majority without this one.`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runAction(cmd, r, "drain", server.AdminArgs{Force: force}, r.printValue("drained %s"))
+			return runAction(cmd, r, adminapi.Drain, adminapi.DrainRequest{Force: force}, func(res adminapi.Drained) error {
+				return r.printValue("drained %s", res.Drained)
+			})
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "drain the node even if the others have no majority")
 	return cmd
 }
 
-func (r *adminCmd) showStatus(s server.AdminStatus) error {
+func (r *adminCmd) showStatus(s adminapi.NodeStatus) error {
 	drained := ""
 	if s.Drained {
 		drained = ", drained"

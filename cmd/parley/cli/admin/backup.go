@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
 	"github.com/parley-chat/parley/cmd/parley/cli/backupdir"
-	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/node/files"
 )
@@ -121,14 +121,14 @@ func (b *backupCmd) toFile(ctx context.Context, path string) error {
 func (b *backupCmd) receive(
 	ctx context.Context, out io.Writer, base fsm.BackupSummary, filesDir string,
 ) (lost files.Amount, err error) {
-	request := server.BackupRequest{BackupSummary: base}
+	request := adminapi.BackupRequest{BackupSummary: base}
 	if filesDir != "" {
 		request.Boundary = rand.Text()
 		if request.Has, err = files.List(filesDir); err != nil {
 			return lost, err
 		}
 	}
-	answer, err := b.client().Post(ctx, "backup", request)
+	answer, err := adminapi.Backup.Open(ctx, b.client(), request)
 	if err != nil {
 		return lost, err
 	}
@@ -173,8 +173,8 @@ func (c *byteCounter) Write(p []byte) (int, error) {
 // confirm tells the node that a backup has been stored, so that it updates the metric for the age of
 // backups. It returns the amount of files that the cluster's messages have.
 func (b *backupCmd) confirm(ctx context.Context) files.Amount {
-	var done struct{ Files files.Amount }
-	if err := b.call(ctx, "backup-done", server.AdminArgs{}, &done); err != nil {
+	done, err := adminapi.RecordBackup.Call(ctx, b.client(), adminapi.None{})
+	if err != nil {
 		b.warn("the backup is complete, but the node has not recorded its time: " + err.Error())
 	}
 	return done.Files

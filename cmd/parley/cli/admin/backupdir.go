@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
 	"github.com/parley-chat/parley/cmd/parley/cli/backupdir"
 	"github.com/parley-chat/parley/cmd/parley/server"
@@ -23,9 +24,8 @@ func (b *backupCmd) toDirectory(ctx context.Context) error {
 	result, err := backupdir.Job{
 		Dir:  b.dir,
 		Keep: keep,
-		Origin: func() (origin fsm.BackupOrigin, err error) {
-			err = b.call(ctx, "backup-origin", server.AdminArgs{}, &origin)
-			return origin, err
+		Origin: func() (fsm.BackupOrigin, error) {
+			return adminapi.GetBackupOrigin.Call(ctx, b.client(), adminapi.None{})
 		},
 		Fetch: func(w io.Writer, base fsm.BackupSummary, filesDir string) (files.Amount, error) {
 			return b.receive(ctx, w, base, filesDir)

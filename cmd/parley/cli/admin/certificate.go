@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/cmd/parley/server/acme"
 )
 
@@ -40,13 +40,13 @@ The exit status is 0 only if all nodes serve it. A node that is down gets it whe
 			case pem:
 				return r.printChains(cmd)
 			case order:
-				return runAction(cmd, r, "certificate-order", server.AdminArgs{}, func(struct{}) error {
+				return runAction(cmd, r, adminapi.OrderCertificate, adminapi.None{}, func(adminapi.None) error {
 					_, err := fmt.Fprintln(r.Stdout,
 						"the leader orders a certificate now, if one is due; 'parley admin certificate' shows the outcome")
 					return err
 				})
 			}
-			return runAction(cmd, r, "certificate-status", server.AdminArgs{}, r.showCertificate)
+			return runAction(cmd, r, adminapi.GetCertificate, adminapi.None{}, r.showCertificate)
 		},
 	}
 	cmd.Flags().BoolVar(&pem, "pem", false, "print the certificates of all nodes, without keys, as a file for --ca")
@@ -54,7 +54,7 @@ The exit status is 0 only if all nodes serve it. A node that is down gets it whe
 	return cmd
 }
 
-func (r *adminCmd) showCertificate(s server.CertificateStatus) error {
+func (r *adminCmd) showCertificate(s adminapi.CertificateStatus) error {
 	var b strings.Builder
 	row := func(label, value string) { fmt.Fprintf(&b, "%-14s%s\n", label, cli.Escape(value)) }
 	row("names", strings.Join(s.Names, " "))
@@ -80,7 +80,7 @@ func (r *adminCmd) showCertificate(s server.CertificateStatus) error {
 }
 
 func (r *adminCmd) printChains(cmd *cobra.Command) error {
-	return runAction(cmd, r, "certificate-pem", server.AdminArgs{}, func(chains server.AdminChains) error {
+	return runAction(cmd, r, adminapi.GetChains, adminapi.None{}, func(chains adminapi.Chains) error {
 		if _, err := io.WriteString(r.Stdout, chains.PEM); err != nil || len(chains.Missing) == 0 {
 			return err
 		}
@@ -97,8 +97,8 @@ func (r *adminCmd) uploadCertificate(cmd *cobra.Command, chainFile, keyFile stri
 	if err != nil {
 		return err
 	}
-	var result server.AdminUpload
-	if err := r.call(cmd.Context(), "certificate-upload", server.AdminArgs{Chain: chain, PrivateKey: key}, &result); err != nil {
+	result, err := adminapi.UploadCertificate.Call(cmd.Context(), r.client(), adminapi.UploadRequest{Chain: chain, PrivateKey: key})
+	if err != nil {
 		return r.ReportJSON(r.json, err)
 	}
 	switch {

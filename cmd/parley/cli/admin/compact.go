@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/node"
 )
 
@@ -44,7 +44,7 @@ const progressEvery = 2 * time.Second
 
 // compact runs the compaction, prints its progress to stderr, and returns the outcome for each node.
 func (r *adminCmd) compact(ctx context.Context) ([]node.Compaction, error) {
-	answer, err := r.client().Post(ctx, "compact", server.AdminArgs{})
+	answer, err := adminapi.Compact.Open(ctx, r.client(), adminapi.None{})
 	if err != nil {
 		return nil, fmt.Errorf("cannot compact: %w", err)
 	}
@@ -53,7 +53,7 @@ func (r *adminCmd) compact(ctx context.Context) ([]node.Compaction, error) {
 	defer silence.Stop()
 	var shown time.Time
 	for lines := json.NewDecoder(answer); ; {
-		var line server.AdminCompaction
+		var line adminapi.Compaction
 		err := lines.Decode(&line)
 		silence.Reset(r.timeout)
 		switch c := line.Progress; {
@@ -82,7 +82,7 @@ func describeProgress(c node.Compaction) string {
 // showCompaction prints the outcome for each node. It returns an error unless all are compacted.
 func (r *adminCmd) showCompaction(nodes []node.Compaction) error {
 	if r.json {
-		if err := cli.PrintJSON(r.Stdout, server.AdminCompaction{Nodes: nodes}); err != nil {
+		if err := cli.PrintJSON(r.Stdout, adminapi.Compaction{Nodes: nodes}); err != nil {
 			return err
 		}
 	} else {
@@ -90,7 +90,7 @@ func (r *adminCmd) showCompaction(nodes []node.Compaction) error {
 			fmt.Fprintln(r.Stdout, describeOutcome(c))
 		}
 	}
-	if err := server.NotCompacted(nodes); err != nil {
+	if err := adminapi.NotCompacted(nodes); err != nil {
 		return fmt.Errorf("%w; fix the cause, and run the command again", err)
 	}
 	return nil

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/cmd/parley/server"
 )
 
 func (r *adminCmd) eraseCmd() *cobra.Command {
@@ -36,11 +36,11 @@ func (r *adminCmd) erase(ctx context.Context, user string) error {
 			return err
 		}
 	}
-	var all server.AdminErased
+	var all adminapi.Erased
 	progress := time.Tick(2 * time.Second)
 	for more := true; more; more = all.Next != 0 {
-		var step server.AdminErased
-		if err := r.call(ctx, "user-erase", server.AdminArgs{User: user, From: all.Next}, &step); err != nil {
+		step, err := adminapi.EraseMessages.Call(ctx, r.client(), adminapi.EraseRequest{User: user, From: all.Next})
+		if err != nil {
 			if all.Next != 0 {
 				err = fmt.Errorf("erased messages: %d; run the command again for the others: %w", all.Messages, err)
 			}
@@ -70,7 +70,7 @@ func (r *adminCmd) erase(ctx context.Context, user string) error {
 
 // checkErasedName returns an error if no user has a name under which nothing was erased. It is probably mistyped.
 func (r *adminCmd) checkErasedName(ctx context.Context, user string) error {
-	err := r.call(ctx, "token-list", server.AdminArgs{User: user}, new(server.AdminTokens))
+	_, err := adminapi.ListTokens.Call(ctx, r.client(), adminapi.UserName{User: user})
 	if parley.CodeOf(err) == parley.CodeNoSuchUser {
 		return parley.Errorf(parley.CodeNoSuchUser, "nothing was erased: nobody has the name %q, and no text is left under it", user)
 	}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/cmd/parley/server"
 )
 
 func (r *adminCmd) inviteCmd() *cobra.Command {
@@ -24,14 +24,14 @@ func (r *adminCmd) inviteCmd() *cobra.Command {
 		Short: "Revoke an invitation",
 		Args:  cli.ExactArgs("the invitation's id"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAction(cmd, r, "invite-revoke", server.AdminArgs{ID: args[0]}, r.printValue("revoked %s"))
+			return runAction(cmd, r, adminapi.RevokeInvite, adminapi.InviteID{ID: args[0]}, r.showRevoked)
 		},
 	})
 	return cmd
 }
 
 func (r *adminCmd) inviteAddCmd() *cobra.Command {
-	var a server.AdminArgs
+	var a adminapi.InviteRequest
 	cmd := &cobra.Command{
 		Use:   "add",
 		Short: "Create an invitation and print its link, once",
@@ -42,7 +42,7 @@ With --admin, the new user is an administrator and owns #lobby. Such an invitati
 and replaces an unused one.`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runAction(cmd, r, "invite-add", a, func(i server.AdminInvite) error { return r.printLink(i.Link, i.Expires) })
+			return runAction(cmd, r, adminapi.AddInvite, a, func(i adminapi.Invite) error { return r.printLink(i.Link, i.Expires) })
 		},
 	}
 	cmd.Flags().Uint32Var(&a.Uses, "uses", 1, "`number` of users that can be created with it")
@@ -57,9 +57,7 @@ func (r *adminCmd) inviteListCmd() *cobra.Command {
 		Short: "List the invitations that can still be used",
 		Args:  cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runAction(cmd, r, "invite-list", server.AdminArgs{}, func(res struct {
-				Invites []server.AdminInvite `json:"invites"`
-			}) error {
+			return runAction(cmd, r, adminapi.ListInvites, adminapi.None{}, func(res adminapi.Invites) error {
 				w := tabwriter.NewWriter(r.Stdout, 0, 0, 2, ' ', 0)
 				for _, i := range res.Invites {
 					origin := "by " + cmp.Or(cli.Escape(i.Creator), "root on a node")
@@ -86,8 +84,8 @@ they are removed, and all logins and tokens of the user end, except webhooks.
 There are no reset links for administrators: use 'parley admin passwd'.`,
 		Args: cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			request := server.AdminArgs{User: args[0], Expires: expires}
-			return runAction(cmd, r, "reset-add", request, func(res server.AdminReset) error { return r.printLink(res.Link, res.Expires) })
+			request := adminapi.ResetRequest{User: args[0], Expires: expires}
+			return runAction(cmd, r, adminapi.AddReset, request, func(res adminapi.Reset) error { return r.printLink(res.Link, res.Expires) })
 		},
 	}
 	cmd.Flags().StringVar(&expires, "expires", "1d", "`duration` after which it expires, such as 12h; at most 7d")

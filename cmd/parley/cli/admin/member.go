@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/cmd/parley/server"
 )
 
 func newMemberCmd(a *cli.App) *cobra.Command {
@@ -27,7 +27,7 @@ func newMemberCmd(a *cli.App) *cobra.Command {
 			Short: "List the members",
 			Args:  cli.ExactArgs(),
 			RunE: func(cmd *cobra.Command, _ []string) error {
-				return runAction(cmd, r, "status", server.AdminArgs{}, r.showStatus)
+				return runAction(cmd, r, adminapi.GetStatus, adminapi.None{}, r.showStatus)
 			},
 		},
 		&cobra.Command{
@@ -41,7 +41,7 @@ The new node gets its vote when it has all data and all other nodes have stored 
 So remove a dead node first.`,
 			Args: cli.ExactArgs("a name for the new node, such as n4"),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runAction(cmd, r, "member-add", server.AdminArgs{Node: args[0]}, r.showToken)
+				return runAction(cmd, r, adminapi.AddMember, adminapi.NodeName{Node: args[0]}, r.showToken)
 			},
 		},
 		&cobra.Command{
@@ -54,14 +54,14 @@ The cluster never trusts the node's key again, deletes all unused join tokens, a
 its secrets. The name can join again, with an empty data directory.`,
 			Args: cli.ExactArgs("the member's name"),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runAction(cmd, r, "member-remove", server.AdminArgs{Node: args[0]}, r.showRemoval)
+				return runAction(cmd, r, adminapi.RemoveMember, adminapi.NodeName{Node: args[0]}, r.showRemoval)
 			},
 		},
 	)
 	return cmd
 }
 
-func (r *adminCmd) showToken(t server.AdminJoinToken) error {
+func (r *adminCmd) showToken(t adminapi.JoinToken) error {
 	fmt.Fprintf(r.Stderr, "Run this as root on the machine of %s, before %s UTC:\n",
 		cli.Escape(t.Node), t.Expires.UTC().Format(time.DateTime))
 	_, err := fmt.Fprintf(r.Stdout, "parley join %s\n", cli.Escape(t.Token))
@@ -86,7 +86,7 @@ take over the cluster through it. If %[1]s was stolen, remove that node too, or 
 for the thief until 'parley status' shows that it has caught up.
 `
 
-func (r *adminCmd) showRemoval(removal server.AdminRemoval) error {
+func (r *adminCmd) showRemoval(removal adminapi.Removal) error {
 	name := cli.Escape(removal.Removed)
 	_, err := fmt.Fprintf(r.Stdout, "removed %s\nremaining nodes: %s\n", name, cli.Escape(strings.Join(removal.Remaining, ", ")))
 	fmt.Fprintf(r.Stderr, stolenAdvice, name)

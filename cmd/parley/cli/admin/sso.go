@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/name"
 	"github.com/parley-chat/parley/internal/transcript"
@@ -30,7 +30,7 @@ The provider only lets people in. Passwords and tokens work while it is down, an
 'parley admin sync' disables those who have left.`,
 		Args: cli.OnlySubcommands,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runAction(cmd, r, "sso", server.AdminArgs{}, r.showSSOLogin)
+			return runAction(cmd, r, adminapi.GetSSO, adminapi.None{}, r.showSSO)
 		},
 	}
 	cmd.AddCommand(r.setSSOCmd(), r.revokeSinceCmd(), &cobra.Command{
@@ -38,7 +38,7 @@ The provider only lets people in. Passwords and tokens work while it is down, an
 		Short: "Turn single sign-on off; passwords, tokens and links stay",
 		Args:  cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return runRestriction(cmd, r, "sso-off", server.AdminArgs{}, func(server.AdminSSO) error {
+			return runRestriction(cmd, r, adminapi.TurnOffSSO, adminapi.None{}, func(adminapi.SSO) error {
 				_, err := fmt.Fprintln(r.Stdout, "single sign-on is off\n"+
 					"Passwords and tokens still work. After a break-in, see 'parley admin sso revoke --help'.")
 				return err
@@ -49,7 +49,7 @@ The provider only lets people in. Passwords and tokens work while it is down, an
 }
 
 func (r *adminCmd) setSSOCmd() *cobra.Command {
-	var args server.AdminArgs
+	var args adminapi.SSOProvider
 	var secretFile string
 	cmd := &cobra.Command{
 		Use:   "set --issuer URL --client-id ID --client-secret-file FILE",
@@ -74,7 +74,7 @@ Whoever controls the provider can then log in as any linked user.`,
 			if secret == "" {
 				fmt.Fprintln(r.Stderr, "warning: without --client-secret-file, the provider must know Parley as a public client")
 			}
-			return runAction(cmd, r, "sso-set", args, r.showSSOLogin)
+			return runAction(cmd, r, adminapi.SetSSO, args, r.showSSO)
 		},
 	}
 	f := cmd.Flags()
@@ -89,9 +89,9 @@ Whoever controls the provider can then log in as any linked user.`,
 
 // checkReplacement guards against two mistakes in settings that replace earlier ones: a forgotten setting, and
 // another issuer.
-func (r *adminCmd) checkReplacement(cmd *cobra.Command, args server.AdminArgs) error {
-	var old server.AdminSSO
-	if err := r.call(cmd.Context(), "sso", server.AdminArgs{}, &old); err != nil {
+func (r *adminCmd) checkReplacement(cmd *cobra.Command, args adminapi.SSOProvider) error {
+	old, err := adminapi.GetSSO.Call(cmd.Context(), r.client(), adminapi.None{})
+	if err != nil {
 		return err
 	}
 	if old.Group != "" && !cmd.Flags().Changed("group") {
@@ -111,7 +111,7 @@ func (r *adminCmd) checkReplacement(cmd *cobra.Command, args server.AdminArgs) e
 	return nil
 }
 
-func (r *adminCmd) showSSOLogin(c server.AdminSSO) error {
+func (r *adminCmd) showSSO(c adminapi.SSO) error {
 	lines := []string{"single sign-on is off"}
 	if c.On {
 		lines = []string{"single sign-on is on: \"Log in with " + c.Name + "\""}
@@ -148,11 +148,11 @@ Without --yes, it only lists what would end.`,
 			if err != nil {
 				return cli.Usagef("--since: %w", err)
 			}
-			args := server.AdminArgs{Since: t, Yes: yes}
+			args := adminapi.RevokeSinceRequest{Since: t, Yes: yes}
 			if !yes {
-				return runAction(cmd, r, "sso-revoke", args, r.showRevocation)
+				return runAction(cmd, r, adminapi.RevokeSince, args, r.showRevocation)
 			}
-			return runRestriction(cmd, r, "sso-revoke", args, r.showRevocation)
+			return runRestriction(cmd, r, adminapi.RevokeSince, args, r.showRevocation)
 		},
 	}
 	cmd.Flags().StringVar(&since, "since", "", "a `time` before the break-in, such as "+transcript.TimeExamples)
@@ -160,7 +160,7 @@ Without --yes, it only lists what would end.`,
 	return cmd
 }
 
-func (r *adminCmd) showRevocation(rev server.AdminRevocation) error {
+func (r *adminCmd) showRevocation(rev adminapi.Revocation) error {
 	w := tabwriter.NewWriter(r.Stdout, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "made since %s UTC:\n", rev.Since.UTC().Format(time.DateTime))
 	for _, c := range rev.Credentials {
@@ -208,7 +208,7 @@ the user, if the provider has verified the address and the person has no user ye
 If the user is linked already, only the address that 'parley admin sync' looks for changes.`,
 		Args: cli.ExactArgs("the user's name", "the email address"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAction(cmd, r, "user-link", server.AdminArgs{User: args[0], Address: args[1]}, func(l server.AdminLink) error {
+			return runAction(cmd, r, adminapi.LinkUser, adminapi.LinkRequest{User: args[0], Address: args[1]}, func(l adminapi.SSOIdentity) error {
 				format := "%s is reserved for the first SSO login of %s\n"
 				if l.Linked {
 					format = "%s stays linked to the same person, and has the address %s\n"
@@ -226,8 +226,8 @@ func (r *adminCmd) unlinkCmd() *cobra.Command {
 		Short: "Separate a user from single sign-on; the password and the tokens stay",
 		Args:  cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runRestriction(cmd, r, "user-unlink", server.AdminArgs{User: args[0]},
-				r.printValue("unlinked %s, whom 'parley admin sync' no longer disables"))
+			return runRestriction(cmd, r, adminapi.UnlinkUser, adminapi.UserName{User: args[0]},
+				r.showUser("unlinked %s, whom 'parley admin sync' no longer disables"))
 		},
 	}
 }
@@ -249,7 +249,7 @@ are also over a tenth of them. It enables nobody, and leaves users without a lin
 			if err != nil {
 				return err
 			}
-			return runRestriction(cmd, r, "sso-sync", server.AdminArgs{Staff: staff, Yes: yes}, r.showSync)
+			return runRestriction(cmd, r, adminapi.SyncStaff, adminapi.SyncRequest{Staff: staff, Yes: yes}, r.showSync)
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "also disable many users, or all")
@@ -276,7 +276,7 @@ func readStaff(file string, stdin io.Reader) (staff []string, err error) {
 	return staff, nil
 }
 
-func (r *adminCmd) showSync(s server.AdminSync) error {
+func (r *adminCmd) showSync(s adminapi.Sync) error {
 	for _, l := range s.Disabled {
 		user := cli.Escape(l.User)
 		fmt.Fprintf(r.Stdout, "disabled %s (%s)\n", user, cmp.Or(cli.Escape(l.Address), "no verified address"))

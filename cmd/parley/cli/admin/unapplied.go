@@ -7,14 +7,16 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/cmd/parley/server"
 )
 
 // runRestriction is runAction for an action that takes rights or texts away.
-func runRestriction[T any](cmd *cobra.Command, r *adminCmd, action string, args server.AdminArgs, show func(T) error) error {
-	var result T
-	if err := r.call(cmd.Context(), action, args, &result); err != nil {
+func runRestriction[Request, Result any](
+	cmd *cobra.Command, r *adminCmd, action adminapi.Action[Request, Result], request Request, show func(Result) error,
+) error {
+	result, err := action.Call(cmd.Context(), r.client(), request)
+	if err != nil {
 		return r.ReportJSON(r.json, err)
 	}
 	return r.printRestriction(cmd.Context(), result, func() error { return show(result) })
@@ -24,8 +26,7 @@ func runRestriction[T any](cmd *cobra.Command, r *adminCmd, action string, args 
 // show. It warns of the nodes that have not applied the action, because they may still serve stale reads.
 // In JSON, their names are under "not_applied", which is null if they are unknown.
 func (r *adminCmd) printRestriction(ctx context.Context, result any, show func() error) (err error) {
-	var unapplied server.AdminUnapplied
-	unknown := r.call(ctx, "unapplied", server.AdminArgs{}, &unapplied)
+	unapplied, unknown := adminapi.ListUnapplied.Call(ctx, r.client(), adminapi.None{})
 	switch {
 	case !r.json:
 		err = show()

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/cmd/parley/server"
 )
 
 // userCmds returns the commands for users, the policy, invitations and rooms.
@@ -24,7 +24,7 @@ func (r *adminCmd) userCmds() []*cobra.Command {
 			Short: "Let a disabled user log in again",
 			Args:  cli.ExactArgs("the user's name"),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runAction(cmd, r, "user-enable", server.AdminArgs{User: args[0]}, r.printValue("enabled %s"))
+				return runAction(cmd, r, adminapi.EnableUser, adminapi.UserName{User: args[0]}, r.showUser("enabled %s"))
 			},
 		},
 		&cobra.Command{
@@ -32,7 +32,7 @@ func (r *adminCmd) userCmds() []*cobra.Command {
 			Short: "List a user's tokens, or a room's webhooks",
 			Args:  cli.ExactArgs("the user's or the room's name"),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runAction(cmd, r, "token-list", server.AdminArgs{User: args[0]}, func(t server.AdminTokens) error {
+				return runAction(cmd, r, adminapi.ListTokens, adminapi.UserName{User: args[0]}, func(t adminapi.Tokens) error {
 					return cli.PrintTokens(r.Stdout, t.Tokens)
 				})
 			},
@@ -42,7 +42,7 @@ func (r *adminCmd) userCmds() []*cobra.Command {
 			Short: "Revoke a token, by the id that 'parley admin tokens' shows",
 			Args:  cli.ExactArgs("the user's or the room's name", "the token's id"),
 			RunE: func(cmd *cobra.Command, args []string) error {
-				return runRestriction(cmd, r, "token-revoke", server.AdminArgs{User: args[0], ID: args[1]}, r.printValue("revoked %s"))
+				return runRestriction(cmd, r, adminapi.RevokeToken, adminapi.RevokeTokenRequest{User: args[0], ID: args[1]}, r.showRevoked)
 			},
 		},
 	}
@@ -54,10 +54,10 @@ func (r *adminCmd) usersCmd() *cobra.Command {
 		Short: "List users with their roles and devices: all, or those that match a pattern",
 		Args:  cli.MaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			all := []server.AdminUser{}
-			for a := (server.AdminArgs{Pattern: strings.Join(args, "")}); ; {
-				var page server.AdminUsers
-				if err := r.call(cmd.Context(), "user-list", a, &page); err != nil {
+			all := []adminapi.User{}
+			for a := (adminapi.UserPattern{Pattern: strings.Join(args, "")}); ; {
+				page, err := adminapi.ListUsers.Call(cmd.Context(), r.client(), a)
+				if err != nil {
 					return r.ReportJSON(r.json, err)
 				}
 				all = append(all, page.Users...)
@@ -67,7 +67,7 @@ func (r *adminCmd) usersCmd() *cobra.Command {
 				a.After = page.Next
 			}
 			if r.json {
-				return cli.PrintJSON(r.Stdout, map[string]any{"users": all})
+				return cli.PrintJSON(r.Stdout, adminapi.Users{Users: all})
 			}
 			w := tabwriter.NewWriter(r.Stdout, 0, 0, 2, ' ', 0)
 			for _, u := range all {
@@ -78,7 +78,7 @@ func (r *adminCmd) usersCmd() *cobra.Command {
 	}
 }
 
-func describeUser(u server.AdminUser) string {
+func describeUser(u adminapi.User) string {
 	var is []string
 	if u.Administrator {
 		is = append(is, "administrator")
@@ -116,7 +116,7 @@ users, and turns notifications for browsers on. With a reset link, an administra
 take over the account of any user who is none.`,
 		Args: cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAction(cmd, r, "user-promote", server.AdminArgs{User: args[0]}, r.printValue("%s is an administrator"))
+			return runAction(cmd, r, adminapi.PromoteUser, adminapi.UserName{User: args[0]}, r.showUser("%s is an administrator"))
 		},
 	}
 }
@@ -127,7 +127,7 @@ func (r *adminCmd) demoteCmd() *cobra.Command {
 		Short: "Take the role from an administrator, which also ends that user's links",
 		Args:  cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAction(cmd, r, "user-demote", server.AdminArgs{User: args[0]}, r.printValue("%s is no administrator"))
+			return runAction(cmd, r, adminapi.DemoteUser, adminapi.UserName{User: args[0]}, r.showUser("%s is no administrator"))
 		},
 	}
 }
@@ -144,8 +144,8 @@ Webhooks that the user has created keep working. Disable lists them, and --webho
 revokes them, too.`,
 		Args: cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			request := server.AdminArgs{User: args[0], RevokeWebhooks: webhooks}
-			return runRestriction(cmd, r, "user-disable", request, func(t server.AdminTokens) error {
+			request := adminapi.DisableRequest{User: args[0], RevokeWebhooks: webhooks}
+			return runRestriction(cmd, r, adminapi.DisableUser, request, func(t adminapi.Tokens) error {
 				fmt.Fprintf(r.Stdout, "disabled %s\n", cli.Escape(t.User))
 				switch {
 				case len(t.Tokens) == 0:
@@ -175,9 +175,7 @@ func (r *adminCmd) roomCmd() *cobra.Command {
 		Short: "List all rooms, also hidden ones, or those that match a regular expression",
 		Args:  cli.MaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAction(cmd, r, "room-list", server.AdminArgs{Pattern: strings.Join(args, "")}, func(res struct {
-				Rooms []string `json:"rooms"`
-			}) error {
+			return runAction(cmd, r, adminapi.ListRooms, adminapi.RoomPattern{Pattern: strings.Join(args, "")}, func(res adminapi.Rooms) error {
 				return cli.PrintNames(r.Stdout, res.Rooms)
 			})
 		},
@@ -186,11 +184,13 @@ func (r *adminCmd) roomCmd() *cobra.Command {
 		Short: "Delete a room and its messages",
 		Args:  cli.ExactArgs(cli.RoomArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runRestriction(cmd, r, "room-delete", server.AdminArgs{Room: args[0]}, r.printValue("deleted %s"))
+			return runRestriction(cmd, r, adminapi.DeleteRoom, adminapi.RoomName{Room: args[0]}, func(res adminapi.RoomName) error {
+				return r.printValue("deleted %s", res.Room)
+			})
 		},
 	}, cli.NewGrantCmd(func(cmd *cobra.Command, room, user string, role parley.RoomRole) error {
-		request := server.AdminArgs{Room: room, User: user, Role: role.String()}
-		return runAction(cmd, r, "room-grant", request, func(map[string]string) error {
+		request := adminapi.Grant{Room: room, User: user, Role: role.String()}
+		return runAction(cmd, r, adminapi.GrantRole, request, func(adminapi.Grant) error {
 			_, err := fmt.Fprintf(r.Stdout, "%s: granted the role %s to %s\n", cli.Escape(room), role, cli.Escape(user))
 			return err
 		})
@@ -223,7 +223,7 @@ Webhooks that a user has created keep working, and their rooms get a notice.
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return runRestriction(cmd, r, "user-delete", server.AdminArgs{User: args[0]}, r.printDeleted)
+				return runRestriction(cmd, r, adminapi.DeleteUser, adminapi.UserName{User: args[0]}, r.printDeleted)
 			}
 			return r.ReportJSON(r.json, r.deleteMatching(cmd.Context(), pattern, yes))
 		},
@@ -233,7 +233,7 @@ Webhooks that a user has created keep working, and their rooms get a notice.
 	return cmd
 }
 
-func (r *adminCmd) printDeleted(t server.AdminTokens) error {
+func (r *adminCmd) printDeleted(t adminapi.Tokens) error {
 	fmt.Fprintf(r.Stdout, "deleted %s\n", cli.Escape(t.User))
 	if len(t.Tokens) > 0 {
 		fmt.Fprintln(r.Stdout, "webhooks that are still valid; revoke each with 'parley admin revoke ROOM ID':")
@@ -243,7 +243,7 @@ func (r *adminCmd) printDeleted(t server.AdminTokens) error {
 
 // deleteMatching counts the users that match a pattern, and deletes them if yes is set.
 func (r *adminCmd) deleteMatching(ctx context.Context, pattern string, yes bool) error {
-	matched, err := r.forAllMatching(ctx, "users-count", pattern, func(int) {})
+	matched, err := r.forAllMatching(ctx, adminapi.CountUsers, pattern, func(int) {})
 	if err != nil {
 		return err
 	}
@@ -255,7 +255,7 @@ func (r *adminCmd) deleteMatching(ctx context.Context, pattern string, yes bool)
 		_, err := fmt.Fprintf(r.Stdout, "matching users: %d; delete them with --yes\n", matched)
 		return err
 	}
-	deleted, err := r.forAllMatching(ctx, "users-delete", pattern, func(n int) {
+	deleted, err := r.forAllMatching(ctx, adminapi.DeleteUsers, pattern, func(n int) {
 		fmt.Fprintf(r.Stderr, "deleted users: %d of %d\n", n, matched)
 	})
 	if err != nil {
@@ -270,10 +270,12 @@ func (r *adminCmd) deleteMatching(ctx context.Context, pattern string, yes bool)
 
 // forAllMatching runs a paginated action over all users that match pattern, and returns their
 // number. Between requests it calls progress with the running total.
-func (r *adminCmd) forAllMatching(ctx context.Context, action, pattern string, progress func(int)) (n int, err error) {
-	for args := (server.AdminArgs{Pattern: pattern}); ; {
-		var m server.AdminMatch
-		if err := r.call(ctx, action, args, &m); err != nil {
+func (r *adminCmd) forAllMatching(
+	ctx context.Context, action adminapi.Action[adminapi.UserPattern, adminapi.Match], pattern string, progress func(int),
+) (n int, err error) {
+	for args := (adminapi.UserPattern{Pattern: pattern}); ; {
+		m, err := action.Call(ctx, r.client(), args)
+		if err != nil {
 			return n, err
 		}
 		n += m.Users
@@ -314,10 +316,10 @@ are. On a terminal, it asks first.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var a server.AdminArgs
-			if len(args) > 0 {
-				a = server.AdminArgs{Key: args[0], Value: strings.Join(args[1:], " ")}
+			if len(args) == 0 {
+				return runAction(cmd, r, adminapi.GetPolicy, adminapi.None{}, r.showPolicy)
 			}
+			a := adminapi.PolicySetting{Key: args[0], Value: strings.Join(args[1:], " ")}
 			requiresAuth := a.Key == "auth" && a.Value == parley.AuthRequired.String()
 			interactive := cli.IsTerminal(r.Stdin)
 			if requiresAuth && interactive {
@@ -325,23 +327,22 @@ are. On a terminal, it asks first.`,
 					return err
 				}
 			}
-			run := runAction[server.AdminPolicy]
+			run := runAction[adminapi.PolicySetting, adminapi.Policy]
 			if requiresAuth || a.Key == "stale-reads" {
-				run = runRestriction[server.AdminPolicy]
+				run = runRestriction[adminapi.PolicySetting, adminapi.Policy]
 			}
-			return run(cmd, r, "policy", a, func(p server.AdminPolicy) error {
+			return run(cmd, r, adminapi.SetPolicy, a, func(p adminapi.Policy) error {
 				if requiresAuth && !interactive && p.WithoutPassword > 0 {
 					fmt.Fprintf(r.Stderr, "warning: %s\n", lockoutWarning(p))
 				}
-				_, err := fmt.Fprint(r.Stdout, formatPolicy(p))
-				return err
+				return r.showPolicy(p)
 			})
 		},
 	}
 }
 
-// formatPolicy returns one "KEY VALUE" line for each setting, as 'parley admin policy' accepts them.
-func formatPolicy(p server.AdminPolicy) string {
+// showPolicy prints one "KEY VALUE" line for each setting, as 'parley admin policy' accepts them.
+func (r *adminCmd) showPolicy(p adminapi.Policy) error {
 	pushText := "off"
 	if p.PushText {
 		pushText = "on"
@@ -357,18 +358,19 @@ func formatPolicy(p server.AdminPolicy) string {
 	fmt.Fprintln(&b, "push-hosts", cmp.Or(p.PushHosts, "none"))
 	fmt.Fprintln(&b, "push-text", pushText)
 	fmt.Fprintln(&b, "stale-reads", p.StaleReads)
-	return b.String()
+	_, err := fmt.Fprint(r.Stdout, b.String())
+	return err
 }
 
-func lockoutWarning(p server.AdminPolicy) string {
+func lockoutWarning(p adminapi.Policy) string {
 	return fmt.Sprintf("users without a password: %d; "+
 		"they cannot log in until 'parley admin passwd USER' gives them one", p.WithoutPassword)
 }
 
 // confirmLockout asks for a confirmation if there are users without a password.
 func (r *adminCmd) confirmLockout(ctx context.Context) error {
-	var p server.AdminPolicy
-	if err := r.call(ctx, "policy", server.AdminArgs{}, &p); err != nil || p.WithoutPassword == 0 {
+	p, err := adminapi.GetPolicy.Call(ctx, r.client(), adminapi.None{})
+	if err != nil || p.WithoutPassword == 0 {
 		return err
 	}
 	return cli.Confirm(r.Stdin, r.Stderr, lockoutWarning(p)+". Continue?")
@@ -389,8 +391,8 @@ All logins with the old password end. Tokens stay valid, unless you give --token
 			if err != nil {
 				return err
 			}
-			request := server.AdminArgs{User: args[0], Password: string(password), RevokeTokens: tokens}
-			return runRestriction(cmd, r, "user-password", request, r.printValue("password of %s set"))
+			request := adminapi.PasswordRequest{User: args[0], Password: string(password), RevokeTokens: tokens}
+			return runRestriction(cmd, r, adminapi.SetPassword, request, r.showUser("password of %s set"))
 		},
 	}
 	cmd.Flags().StringVar(&file, "new-password-file", "",

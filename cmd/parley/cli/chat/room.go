@@ -12,8 +12,8 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/internal/name"
 )
 
@@ -207,7 +207,7 @@ func warnOfSilencedWebhooks(ctx context.Context, q *cli.ClientCmd, s parley.Serv
 	})
 	if len(silenced) > 0 {
 		fmt.Fprintln(q.Stderr, warning, "Check these, or their alerts are lost:")
-		_ = cli.PrintTokens(q.Stderr, server.DescribeTokens(silenced))
+		_ = cli.PrintTokens(q.Stderr, adminapi.DescribeTokens(silenced))
 	}
 }
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/cmd/parley/server"
 )
 
 func newTokenCmd(a *cli.App) *cobra.Command {
@@ -105,7 +105,7 @@ func newTokenListCmd(a *cli.App) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				tokens := server.DescribeTokens(r.Tokens)
+				tokens := adminapi.DescribeTokens(r.Tokens)
 				if q.JSON {
 					return q.PrintJSON(map[string]any{"tokens": tokens})
 				}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
 	"github.com/parley-chat/parley/cmd/parley/server"
 )
@@ -163,7 +164,7 @@ func (c *initCmd) checkMachine() error {
 
 // printNextSteps prints what the cluster still lacks, and then waits for the certificate. Nothing that it
 // prints depends on that wait.
-func (c *initCmd) printNextSteps(ctx context.Context, status server.ClusterStatus) error {
+func (c *initCmd) printNextSteps(ctx context.Context, status adminapi.ClusterStatus) error {
 	dns := newDNSCheck(ctx, c.peerAddr())
 	if len(c.dnsProblems(ctx, dns)) > 0 {
 		fmt.Fprintln(c.Stdout, "\nCreate these DNS records, and open port 443 of this machine:")
@@ -194,15 +195,17 @@ func (c *initCmd) url() string {
 }
 
 // printJoinCommands prints a command for each machine that the cluster lacks to have three.
-func (c *initCmd) printJoinCommands(ctx context.Context, status server.ClusterStatus) error {
+func (c *initCmd) printJoinCommands(ctx context.Context, status adminapi.ClusterStatus) error {
 	lacking := 3 - len(status.Members)
 	if lacking <= 0 {
 		return nil
 	}
 	var commands string
-	var token server.AdminJoinToken
+	var token adminapi.JoinToken
 	for _, name := range server.FreeNames(status.Members)[:lacking] {
-		if err := c.admin.Call(ctx, "member-add", server.AdminArgs{Node: name}, &token); err != nil {
+		var err error
+		token, err = adminapi.AddMember.Call(ctx, c.admin, adminapi.NodeName{Node: name})
+		if err != nil {
 			return fmt.Errorf("cannot make a token for %s: %w; run this command again", name, err)
 		}
 		commands += "    parley join " + token.Token + "\n"
@@ -219,14 +222,13 @@ func (c *initCmd) printJoinCommands(ctx context.Context, status server.ClusterSt
 
 // printAdministratorLink prints the invitation for the first administrator, unless there is one.
 func (c *initCmd) printAdministratorLink(ctx context.Context) error {
-	var have server.AdminAdministrators
-	err := c.admin.Call(ctx, "administrators", server.AdminArgs{}, &have)
+	have, err := adminapi.ListAdministrators.Call(ctx, c.admin, adminapi.None{})
 	if err == nil && len(have.Administrators) > 0 {
 		return nil
 	}
-	var invite server.AdminInvite
+	var invite adminapi.Invite
 	if err == nil {
-		err = c.admin.Call(ctx, "invite-add", server.AdminArgs{Admin: true}, &invite)
+		invite, err = adminapi.AddInvite.Call(ctx, c.admin, adminapi.InviteRequest{Admin: true})
 	}
 	if err != nil {
 		return fmt.Errorf("cannot make the administrator's link: %w; run this command again", err)

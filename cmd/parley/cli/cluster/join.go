@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
 	"github.com/parley-chat/parley/cmd/parley/server"
 )
@@ -115,7 +116,7 @@ const issuerTimeout = 30 * time.Second
 
 // missingIssuer is an argument for awaitStatus. It returns nil if the node is in the cluster that has issued
 // the token. A removed node, or one from before a restore, may know the same addresses, but gets no answer there.
-func (c *joinCmd) missingIssuer(status server.ClusterStatus) []string {
+func (c *joinCmd) missingIssuer(status adminapi.ClusterStatus) []string {
 	if slices.ContainsFunc(status.Members, func(n parley.Node) bool {
 		return n.Reachable && n.ID != c.member && slices.Contains(c.token.Addrs, n.Peer)
 	}) {
@@ -150,7 +151,7 @@ func (c *joinCmd) join(ctx context.Context) error {
 
 // missingVote is an argument for awaitStatus. It names the nodes that do not answer, because they keep a
 // learner from getting its vote.
-func (c *joinCmd) missingVote(status server.ClusterStatus) []string {
+func (c *joinCmd) missingVote(status adminapi.ClusterStatus) []string {
 	if lines := missingLeader(status); lines != nil {
 		return lines
 	}

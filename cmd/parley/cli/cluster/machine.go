@@ -17,6 +17,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
 	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/node"
@@ -47,7 +48,7 @@ type machine struct {
 	// has chosen.
 	node   *settings
 	config *configFile
-	admin  cli.AdminClient
+	admin  adminapi.Client
 
 	member     string // the node's name in the data directory; "" if that has no cluster
 	size       int    // the number of nodes that the data directory knows
@@ -115,9 +116,9 @@ func (m *machine) loadConfig(root *cobra.Command) (err error) {
 		s.ClientListen = ":443"
 	}
 	if s.AdminSocket == "" {
-		s.AdminSocket = filepath.Join(s.Node.Dir, server.AdminSocketName)
+		s.AdminSocket = filepath.Join(s.Node.Dir, adminapi.SocketName)
 	}
-	m.admin = cli.AdminClient{Socket: s.AdminSocket, Timeout: server.AdminTimeout}
+	m.admin = adminapi.Client{Socket: s.AdminSocket, Timeout: adminapi.Timeout}
 	return nil
 }
 
@@ -319,8 +320,8 @@ func systemctl(ctx context.Context, args ...string) (string, error) {
 
 // awaitStatus polls the node's status until missing returns nothing, and returns that status. Otherwise
 // missing says what there is to wait for.
-func (m *machine) awaitStatus(ctx context.Context, limit time.Duration, missing func(server.ClusterStatus) []string) (
-	status server.ClusterStatus, err error,
+func (m *machine) awaitStatus(ctx context.Context, limit time.Duration, missing func(adminapi.ClusterStatus) []string) (
+	status adminapi.ClusterStatus, err error,
 ) {
 	err = m.await(ctx, limit, func(ctx context.Context) []string {
 		var err error
@@ -333,7 +334,7 @@ func (m *machine) awaitStatus(ctx context.Context, limit time.Duration, missing 
 }
 
 // missingLeader is an argument for awaitStatus.
-func missingLeader(status server.ClusterStatus) []string {
+func missingLeader(status adminapi.ClusterStatus) []string {
 	if cli.LeaderOf(status.Members) == "" {
 		return []string{"the node has no leader yet ('parley status' says why)"}
 	}

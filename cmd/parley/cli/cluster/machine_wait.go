@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
 	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/internal/pause"
@@ -98,12 +99,12 @@ func (m *machine) ordersCertificate() bool {
 func (m *machine) hostName() string { return m.node.Node.Name + "." + m.node.Domain }
 
 // certificate returns the status of the certificate that this node serves.
-func (m *machine) certificate(ctx context.Context) (cert server.CertificateStatus, err error) {
-	return cert, m.admin.Call(ctx, "certificate-status", server.AdminArgs{}, &cert)
+func (m *machine) certificate(ctx context.Context) (adminapi.CertificateStatus, error) {
+	return adminapi.GetCertificate.Call(ctx, m.admin, adminapi.None{})
 }
 
 // hasCertificate reports whether browsers accept cert for the domain and for this node.
-func (m *machine) hasCertificate(cert server.CertificateStatus) bool {
+func (m *machine) hasCertificate(cert adminapi.CertificateStatus) bool {
 	covers := func(name string) bool {
 		_, parent, _ := strings.Cut(name, ".")
 		return slices.Contains(cert.Names, name) || slices.Contains(cert.Names, "*."+parent)
@@ -148,7 +149,7 @@ func (m *machine) awaitCertificate(ctx context.Context, dns dnsCheck) error {
 			return problems
 		}
 		if !ordered && !cert.Ordering {
-			if err := m.admin.Call(ctx, "certificate-order", server.AdminArgs{}, new(any)); err != nil {
+			if _, err := adminapi.OrderCertificate.Call(ctx, m.admin, adminapi.None{}); err != nil {
 				return []string{err.Error()}
 			}
 			ordered = true
@@ -169,7 +170,7 @@ func (m *machine) awaitCertificate(ctx context.Context, dns dnsCheck) error {
 const ordering = "DNS looks right, ordering the certificate"
 
 // describeOrder says why there is no certificate yet, although DNS looks right.
-func (m *machine) describeOrder(cert server.CertificateStatus, dns dnsCheck) []string {
+func (m *machine) describeOrder(cert adminapi.CertificateStatus, dns dnsCheck) []string {
 	reason := cmp.Or(cert.Refused[m.hostName()], cert.Error)
 	if cert.Ordering || reason == "" {
 		return []string{ordering}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/cmd/parley/server"
 )
 
 func newStatusCmd(a *cli.App) *cobra.Command {
@@ -54,9 +54,9 @@ Warnings say what needs attention, the worst first, and what to do. They are on 
 
 // getStatus asks the node of this machine if the settings name one, because that needs no login, no DNS
 // and no certificate. Otherwise, it asks the cluster as a client.
-func getStatus(cmd *cobra.Command, q *cli.ClientCmd, socket string) (status server.ClusterStatus, err error) {
+func getStatus(cmd *cobra.Command, q *cli.ClientCmd, socket string) (status adminapi.ClusterStatus, err error) {
 	if hasLogin := q.RequireUser() == nil; socket != "" && !hasLogin && !cli.IsExplicit(cmd, "servers") {
-		status, err = cli.AwaitLeader(cmd.Context(), cli.AdminClient{Socket: socket, Timeout: q.Timeout}.Status)
+		status, err = cli.AwaitLeader(cmd.Context(), adminapi.Client{Socket: socket, Timeout: q.Timeout}.Status)
 		return status, q.ReportJSON(q.JSON, err)
 	}
 	anyNode := func(cfg *client.Config) { cfg.Any = true } // there may be no leader

@@ -6,7 +6,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/parley-chat/parley/cmd/parley/server"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 )
 
 // TestAccounts runs the scripts about accounts against a cluster of its own, for
@@ -23,7 +23,7 @@ func TestAccounts(t *testing.T) {
 			Setup: func(env *testscript.Env) error {
 				env.Vars = append(env.Vars, longTimeoutEnv)
 				env.Setenv("PARLEY_SERVERS", d.servers())
-				env.Setenv("PARLEY_ADMIN_SOCKET", filepath.Join(d.dir, "n1", server.AdminSocketName))
+				env.Setenv("PARLEY_ADMIN_SOCKET", filepath.Join(d.dir, "n1", adminapi.SocketName))
 				env.Setenv("LOGS", d.dir)
 				return nil
 			},

@@ -9,8 +9,8 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli/demo"
-	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/internal/wait"
 )
 
@@ -49,7 +49,7 @@ func TestDemoPlaysForEachVisitor(t *testing.T) {
 	visitDemo(t, d, "Cleo").awaitPage()
 	ann.wantAlerts(parley.AlertFiring, parley.AlertResolved, parley.AlertResolved)
 
-	socket := filepath.Join(dir, "n1", server.AdminSocketName)
+	socket := filepath.Join(dir, "n1", adminapi.SocketName)
 	if _, errs, status := runParley(t, "", "admin", "policy", "auth", "required", "--admin-socket", socket); status != 0 {
 		t.Fatal(errs)
 	}

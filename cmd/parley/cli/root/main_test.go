@@ -17,9 +17,9 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
 	"github.com/parley-chat/parley/cmd/parley/local"
-	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/internal/wait"
 )
 
@@ -270,7 +270,7 @@ func TestDevStartsWhenLoginsAreRequired(t *testing.T) {
 	}
 	dir := t.TempDir()
 	d := startDev(t, dir, "--nodes", "1")
-	socket := filepath.Join(dir, "n1", server.AdminSocketName)
+	socket := filepath.Join(dir, "n1", adminapi.SocketName)
 	if _, errs, status := runParley(t, "", "admin", "policy", "auth", "required", "--admin-socket", socket); status != 0 {
 		t.Fatal(errs)
 	}

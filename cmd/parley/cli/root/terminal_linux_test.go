@@ -19,8 +19,8 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/internal/wait"
 )
 
@@ -215,7 +215,7 @@ func TestPasswordsOnATerminal(t *testing.T) {
 	chat.send("create guest\r")
 	chat.expect(`ok: created guest`)
 
-	socket := filepath.Join(d.dir, "n1", server.AdminSocketName)
+	socket := filepath.Join(d.dir, "n1", adminapi.SocketName)
 	for _, c := range []struct{ answer, want string }{{"n\r", "nothing was changed"}, {"y\r", "auth required"}} {
 		admin := onTerminal(t, "parley", "admin", "policy", "auth", "required", "--admin-socket", socket)
 		admin.expect(`users without a password: 1; .*Continue\? \[y/N\] `)

@@ -1,4 +1,4 @@
-package cli
+package adminapi
 
 import (
 	"bytes"
@@ -14,41 +14,48 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/cmd/parley/server"
 )
 
-// AdminClient runs actions of the admin API on the node of this machine.
-type AdminClient struct {
+// Client runs actions of the admin API on the node of this machine.
+type Client struct {
 	Socket  string        // path of the node's Unix socket
 	Timeout time.Duration // maximum time to wait for an answer
 }
 
-const maxAdminResponse = 16 << 20
+const maxResponse = 16 << 20
 
-// Call runs an action, within the timeout, and decodes its JSON response into result.
-func (c AdminClient) Call(ctx context.Context, action string, args server.AdminArgs, result any) error {
+// Call runs the action on the node of c, within c.Timeout. A refusal is a [*parley.Error].
+func (a Action[Request, Result]) Call(ctx context.Context, c Client, request Request) (result Result, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	answer, err := c.Post(ctx, action, args)
+	answer, err := c.post(ctx, a.Name, request)
 	if err != nil {
-		return err
+		return result, err
 	}
 	defer answer.Close()
-	b, err := io.ReadAll(io.LimitReader(answer, maxAdminResponse))
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(b, result)
+	err = json.NewDecoder(io.LimitReader(answer, maxResponse)).Decode(&result)
+	return result, err
 }
 
-// Post sends a request for an action and returns the response body, which the caller must close. It
-// converts an error response to a *parley.Error.
-func (c AdminClient) Post(ctx context.Context, action string, args any) (io.ReadCloser, error) {
-	body, err := json.Marshal(args)
+// Open starts the stream on the node of c, and returns its bytes. The caller must close it. c.Timeout
+// limits only the wait for the first byte. A refusal is a [*parley.Error].
+func (s Stream[Request]) Open(ctx context.Context, c Client, request Request) (io.ReadCloser, error) {
+	return c.post(ctx, s.Name, request)
+}
+
+// Status returns the status of the cluster, as the node sees it.
+func (c Client) Status(ctx context.Context) (ClusterStatus, error) {
+	status, err := GetStatus.Call(ctx, c, None{})
+	return status.ClusterStatus, err
+}
+
+// post sends a request and returns the response body, which the caller must close.
+func (c Client) post(ctx context.Context, action string, request any) (io.ReadCloser, error) {
+	body, err := json.Marshal(request)
 	if err != nil {
 		return nil, err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://node/v1/"+action, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://node"+PathPrefix+action, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
@@ -60,11 +67,11 @@ func (c AdminClient) Post(ctx context.Context, action string, args any) (io.Read
 		return res.Body, nil
 	}
 	defer res.Body.Close()
-	answer, err := io.ReadAll(io.LimitReader(res.Body, maxAdminResponse))
+	answer, err := io.ReadAll(io.LimitReader(res.Body, maxResponse))
 	if err != nil {
 		return nil, err
 	}
-	var e server.ErrorReply
+	var e ErrorReply
 	if err := json.Unmarshal(answer, &e); err != nil {
 		return nil, fmt.Errorf("%s: %.200s", res.Status, answer)
 	}
@@ -73,7 +80,7 @@ func (c AdminClient) Post(ctx context.Context, action string, args any) (io.Read
 }
 
 // httpClient returns an HTTP client that connects to the node's socket, whatever the host in the URL.
-func (c AdminClient) httpClient() *http.Client {
+func (c Client) httpClient() *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		DisableKeepAlives:     true,
 		ResponseHeaderTimeout: c.Timeout,
@@ -85,7 +92,7 @@ func (c AdminClient) httpClient() *http.Client {
 
 // explainNoAnswer turns a transport error into one that says what to do, and whether the action may
 // still take effect.
-func (c AdminClient) explainNoAnswer(err error) error {
+func (c Client) explainNoAnswer(err error) error {
 	var dial *net.OpError
 	switch {
 	case !errors.As(err, &dial) || dial.Op != "dial":
@@ -95,7 +102,7 @@ func (c AdminClient) explainNoAnswer(err error) error {
 	}
 	return noNodeError(fmt.Sprintf(
 		"no node answers at %s: start the node of this machine, or name the file %s in the data directory of a "+
-			"running node with --admin-socket; if the node is in a container, run this command there", c.Socket, server.AdminSocketName))
+			"running node with --admin-socket; if the node is in a container, run this command there", c.Socket, SocketName))
 }
 
 // noNodeError says that nothing listens on the admin socket. It has the code and the exit status of a
@@ -105,11 +112,4 @@ type noNodeError string
 func (e noNodeError) Error() string { return string(e) }
 func (e noNodeError) Unwrap() error {
 	return &parley.Error{Code: parley.CodeNoQuorum, Detail: string(e)}
-}
-
-// Status returns the status of the cluster, as the node sees it.
-func (c AdminClient) Status(ctx context.Context) (server.ClusterStatus, error) {
-	var status server.AdminStatus
-	err := c.Call(ctx, "status", server.AdminArgs{}, &status)
-	return status.ClusterStatus, err
 }
