@@ -171,7 +171,7 @@ func (st *state) dropLogin(name string) {
 	delete(st.disabled, name)
 }
 
-// loginIsValid reports whether the password, single sign-on or the token with which a user or a
+// loginIsValid reports whether the password, SSO identity or token with which a user or a
 // webhook has logged in is still valid.
 func (st *state) loginIsValid(a *actor) bool {
 	l := st.login(a.name)

@@ -145,7 +145,7 @@ func (c *finishResetCmd) apply(st *state, from origin) reply {
 		"All your logins and tokens have ended, except webhooks. Add your devices again, or you will miss urgent messages.",
 		st.creatorOf(r.link))})
 	if st.sso.isLinked(c.User) {
-		st.announceLink(c.User, "stays", st.sso.identities[c.User].Address)
+		st.announceSSOIdentity(c.User, "stays", st.sso.identities[c.User].Address)
 	}
 	return reply{}
 }

@@ -13,15 +13,15 @@ import (
 	"github.com/parley-chat/parley/internal/name"
 )
 
-// sso is the state of single sign-on; see ADR 128. The settings and each link are also records in
-// bucketRecords. A user has at most one link, so the limit of users bounds them.
+// sso is the state of single sign-on; see ADR 128. The settings and each identity are also records in
+// bucketRecords. A user has at most one identity, so the limit of users bounds them.
 type sso struct {
 	settings   parley.SSOSettings
 	identities map[string]ssoIdentity // by the folded name of the user
 
-	// These indexes of links hold folded names.
+	// These indexes of identities hold folded names.
 	byPerson map[person]string
-	reserved map[string]string // by address, for the links without a person
+	reserved map[string]string // by address, for the identities without a person
 }
 
 func newSSO() sso {
@@ -46,7 +46,7 @@ func (l ssoIdentity) isValid() bool {
 		len(l.Address) <= parley.MaxAddress
 }
 
-// ssoIdentityRecord loads a link from a checkpoint, and reports whether it is well-formed.
+// ssoIdentityRecord loads an SSO identity from a checkpoint, and reports whether it is well-formed.
 func (c *contents) ssoIdentityRecord(key, payload string) bool {
 	var l ssoIdentity
 	if !decodeRecord(payload, &l) {
@@ -69,7 +69,7 @@ func (c *contents) ssoRecord(payload string) bool {
 }
 
 // turnedOff returns the settings with single sign-on off, and without the secret. The rest stays, so
-// that root can look up the issuer to which the links belong.
+// that root can look up the issuer to which the identities belong.
 func turnedOff(s parley.SSOSettings) parley.SSOSettings {
 	s.Setup, s.Provider.ClientSecret = 0, ""
 	return s
@@ -80,7 +80,7 @@ func (st *state) putSSOSettings(s parley.SSOSettings) {
 	st.setAccountRecord(keySSO, encodeRecord(s))
 }
 
-// set stores a user's link in memory. It retains the strings.
+// set stores a user's SSO identity in memory. It retains the strings.
 func (c *sso) set(user string, l ssoIdentity) {
 	c.remove(user)
 	c.identities[user] = l
@@ -91,7 +91,7 @@ func (c *sso) set(user string, l ssoIdentity) {
 	}
 }
 
-// remove deletes a user's link from memory, and reports whether there was one.
+// remove deletes a user's SSO identity from memory, and reports whether there was one.
 func (c *sso) remove(user string) bool {
 	l, ok := c.identities[user]
 	if ok && l.isReservation() {
@@ -109,7 +109,7 @@ func (st *state) putSSOIdentity(user string, l ssoIdentity) {
 	}
 }
 
-// dropSSOIdentity deletes a user's link, and reports whether there was one.
+// dropSSOIdentity deletes a user's SSO identity, and reports whether there was one.
 func (st *state) dropSSOIdentity(user string) bool {
 	ok := st.sso.remove(user)
 	if ok {
@@ -139,7 +139,7 @@ func (c *sso) isLinked(user string) bool {
 }
 
 // credential returns the [parley.Actor].Credential of a user's SSO logins, or 0 if there can be none.
-// It changes with the provider's settings and with the link.
+// It changes with the provider's settings and with the user's SSO identity.
 func (c *sso) credential(user string) uint64 {
 	if !c.settings.On() || !c.isLinked(user) {
 		return 0
@@ -201,7 +201,7 @@ func (st *state) admitPerson(p parley.SSOPerson) reply {
 	return reply{}
 }
 
-// linkPerson links a user to a person, or updates the address in their link. A person without a verified
+// linkPerson links a user to a person, or updates their identity's address. A person without a verified
 // address keeps the previous one.
 func (st *state) linkPerson(user string, p parley.SSOPerson, pos uint64) {
 	l := st.sso.identities[user]
@@ -216,10 +216,10 @@ func (st *state) linkPerson(user string, p parley.SSOPerson, pos uint64) {
 	}
 }
 
-// announceLink tells a user who else can log in. A link outlasts a new password, so the thief of a password
+// announceSSOIdentity tells a user of their SSO identity. It outlasts a new password, so the thief of a password
 // could otherwise keep the account unnoticed. verb is "is now" or "stays".
-func (st *state) announceLink(user, verb, address string) {
-	st.postNotice(notice{to: user, text: "Your account " + verb + " linked to single sign-on of " +
+func (st *state) announceSSOIdentity(user, verb, address string) {
+	st.postNotice(notice{to: user, text: "Your account " + verb + " linked to the SSO identity of " +
 		cmp.Or(address, "a person without a verified address") + ". If that is not you, tell an administrator."})
 }
 
@@ -247,7 +247,7 @@ func (c *vouchCmd) apply(st *state, from origin) reply {
 	case st.disabled[user]:
 		return refusedUserDisabled
 	case !st.sso.isLinked(user):
-		st.announceLink(user, "is now", c.Person.Address)
+		st.announceSSOIdentity(user, "is now", c.Person.Address)
 	}
 	st.linkPerson(user, c.Person, from.pos)
 	return reply{}
@@ -284,13 +284,13 @@ func (c *storeSSOIdentityCmd) apply(st *state, from origin) reply {
 	case st.sso.isLinked(c.User): // or who is about to leave could switch to the login of a colleague
 		return refusedUserAlreadyLinked
 	default:
-		st.announceLink(c.User, "is now", c.Person.Address)
+		st.announceSSOIdentity(c.User, "is now", c.Person.Address)
 	}
 	st.linkPerson(c.User, c.Person, from.pos)
 	return reply{}
 }
 
-// setSSOAddressCmd reserves a user for an address, or changes the address in the user's link.
+// setSSOAddressCmd reserves a user for an address, or changes the address of the user's SSO identity.
 type setSSOAddressCmd struct{ parley.SetSSOAddress }
 
 func (c *setSSOAddressCmd) check(actor) reply {
@@ -320,7 +320,7 @@ func (c *setSSOAddressCmd) apply(st *state, _ origin) reply {
 	return reply{}
 }
 
-// unlinkSSOIdentityCmd deletes a user's link.
+// unlinkSSOIdentityCmd deletes a user's SSO identity.
 type unlinkSSOIdentityCmd struct{ parley.UnlinkSSOIdentity }
 
 func (c *unlinkSSOIdentityCmd) check(actor) reply { return foldUserName(&c.User) }
@@ -348,7 +348,7 @@ func (c *recordSyncCmd) apply(st *state, _ origin) reply {
 	return reply{}
 }
 
-// SSOSettings returns the settings of single sign-on. They have the client's secret, so they must
+// SSOSettings returns the SSO settings. They have the client's secret, so they must
 // never be sent to a client.
 func (f *FSM) SSOSettings() parley.SSOSettings {
 	f.mu.RLock()
@@ -372,7 +372,7 @@ type SSOIdentity struct {
 	Disabled bool
 }
 
-// SSOIdentities returns all links, sorted by user without regard to case.
+// SSOIdentities returns all SSO identities, sorted by user without regard to case.
 func (f *FSM) SSOIdentities() []SSOIdentity {
 	f.mu.RLock()
 	defer f.mu.RUnlock()

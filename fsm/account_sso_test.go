@@ -38,7 +38,7 @@ func TestSSOLoginIsInCheckpointsButItsSecretNotInBackups(t *testing.T) {
 	l.must(root, parley.RecordSync{})
 	set, backup := backUp(l, nil)
 	if bytes.Contains(backup, []byte(clientSecret)) || !bytes.Contains(backup, []byte("ann@example.org")) {
-		t.Error("a backup must have the links, and not the secret")
+		t.Error("a backup must have the SSO identities, and not the secret")
 	}
 	if _, err := set.Verify(func(parley.Message) {}); err != nil {
 		t.Error(err)

@@ -172,7 +172,7 @@ var (
 	refusedBadAddress = defineRefusal(185, parley.CodeBadRequest, parley.ReasonBadAddress,
 		fmt.Sprintf("this is no email address, such as ann@example.org, of at most %d bytes", parley.MaxAddress))
 	refusedNotLinked = defineRefusal(186, parley.CodeBadRequest, parley.ReasonNotLinked,
-		"the user has no link to single sign-on")
+		"the user has no SSO identity")
 )
 
 // Profiles and devices.

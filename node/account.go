@@ -47,7 +47,7 @@ func (n *Node) Account(name string) (parley.Account, error) { return n.fsm.Accou
 // Administrators returns the display names of all administrators, sorted without regard to case.
 func (n *Node) Administrators() []string { return n.fsm.Administrators() }
 
-// SSOSettings returns the settings of single sign-on, which have the client's secret.
+// SSOSettings returns the SSO settings, which have the client's secret.
 func (n *Node) SSOSettings() parley.SSOSettings { return n.fsm.SSOSettings() }
 
 // SSOUser returns the display name of a person's user, or "" if there is none.
@@ -61,7 +61,7 @@ func (n *Node) CredentialsSince(since time.Time) ([]fsm.NewCredentials, error) {
 	return n.fsm.CredentialsSince(since)
 }
 
-// SyncStatus returns the age of the last list of all who work at the company. It returns nil if single sign-on is
+// SyncStatus returns the age of the last list of staff. It returns nil if single sign-on is
 // off, and there has never been a list.
 func (n *Node) SyncStatus() *parley.SyncStatus {
 	switch s := n.fsm.SSOSettings(); {

@@ -268,7 +268,7 @@ type Account struct {
 
 	SSOLinked  bool   // the user is linked to a person at the current issuer
 	SSOSubject string // that person's "sub"
-	SSOAddress string // the address by which the company knows the user, also if it is only reserved
+	SSOAddress string // the address by which the identity provider knows the user, also if it is only reserved
 	// SSOCredential identifies the user's SSO logins, and changes when they end. It is 0 if
 	// single sign-on is off, or the user is not linked.
 	SSOCredential uint64

@@ -364,7 +364,7 @@ const (
 	ReasonBadPolicy Reason = "BAD_POLICY"
 	// The text is not an email address.
 	ReasonBadAddress Reason = "BAD_ADDRESS"
-	// The user has no link to single sign-on.
+	// The user has no SSO identity.
 	ReasonNotLinked Reason = "NOT_LINKED"
 	// A password or an invitation code reached the log without being hashed.
 	ReasonSecretNotHashed Reason = "SECRET_NOT_HASHED"
@@ -386,7 +386,7 @@ const (
 	ReasonBadSSOProof Reason = "BAD_SSO_PROOF"
 	// The person has no user yet, and has given no name for one.
 	ReasonSSONameNeeded Reason = "SSO_NAME_NEEDED"
-	// The user, the person or the address has another link.
+	// The user, the SSO identity or the address is already linked.
 	ReasonAlreadyLinked Reason = "ALREADY_LINKED"
 )
 

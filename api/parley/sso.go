@@ -102,14 +102,14 @@ type SSOTicket struct {
 	HasPassword bool
 }
 
-// SyncStatus says when root has last given the cluster the list of all who work at the company.
+// SyncStatus says when root has last given the cluster a list of staff.
 type SyncStatus struct {
 	Time       time.Time `json:"time,omitzero"`        // in the cluster's time; zero: never
 	AgeSeconds int64     `json:"age_seconds,omitzero"` // how long ago that is
 }
 
 // SetSSO turns single sign-on on, or off if Provider is zero. It needs root. The proofs and
-// tickets of earlier SSO logins end. Links, passwords and tokens stay.
+// tickets of earlier SSO logins end. SSO identities, passwords and tokens stay.
 //
 // While single sign-on is on, the policy must be [AuthRequired] and [RegistrationInvite]. Otherwise
 // anybody could take a colleague's name first, or come back after leaving the company.
@@ -145,16 +145,16 @@ type StoreSSOIdentity struct {
 	Person SSOPerson
 }
 
-// SetSSOAddress sets the address by which the company knows a user. It needs root. If the user is not
+// SetSSOAddress sets the address by which the identity provider knows a user. It needs root. If the user is not
 // linked to a person at the current issuer, the first person without a user who logs in with that verified
 // address gets this one.
 //
 // Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied], [CodeBadRequest].
 type SetSSOAddress struct{ User, Address string }
 
-// UnlinkSSOIdentity deletes a user's link and address. It needs root.
+// UnlinkSSOIdentity deletes a user's SSO identity and address. It needs root.
 //
-// Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied], [CodeBadRequest] if the user has no link.
+// Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied], [CodeBadRequest] if the user has none.
 type UnlinkSSOIdentity struct{ User string }
 
 // RecordSync records that the linked users have just been compared with the list of all who work at the
@@ -167,7 +167,7 @@ type RecordSync struct{}
 // single sign-on off, and ends all passwords, tokens, webhooks and devices that were made since a time, and
 // all invitations and reset links of administrators.
 //
-// It concerns users without a link, too, because an intruder can reach them through an administrator.
+// It includes users without an SSO identity, because an intruder can reach them through an administrator.
 //
 // Result: [CodeOK], [CodePermissionDenied].
 type RevokeSince struct {

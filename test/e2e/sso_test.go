@@ -252,7 +252,7 @@ func logInToIRC(t *testing.T, n *local.Node, user string) net.Conn {
 	return nil
 }
 
-// TestClientSecretStaysInTheCluster also goes through the commands for links, a break-in and a restore.
+// TestClientSecretStaysInTheCluster also goes through the commands for SSO identities, a break-in and a restore.
 func TestClientSecretStaysInTheCluster(t *testing.T) {
 	t.Parallel()
 	c := startSSO(t, 1)
@@ -274,7 +274,7 @@ func TestClientSecretStaysInTheCluster(t *testing.T) {
 	c.call(n, "", "BeginSSOLogin", object{"redirectUri": redirectURIOf(n)}, parley.ReasonSSOOff)
 	c.wantText(c.admin("unlink", "ann"), "unlinked ann")
 	c.admin("sso", "set", "--issuer", c.provider.URL, "--client-id", oidcprovider.ClientID, "--client-secret-file", c.file("outdated"))
-	c.wantText(c.call(n, "", "FinishSSOLogin", c.begin(n, "ann"), parley.ReasonSSOLoginRefused).text("message"), "set up wrongly")
+	c.wantText(c.call(n, "", "FinishSSOLogin", c.begin(n, "ann"), parley.ReasonSSOLoginRefused).text("message"), "misconfigured")
 	set := []string{"sso", "set", "--issuer", c.provider.URL, "--client-id", "public", "--config", c.file(`name = "n1"`)}
 	c.wantText(c.admin(append(set, "--group", "ops")...), "Log in with 127.0.0.1")
 	_, _, refusal := harness.RunAdmin(t, n, append([]string{"admin"}, set...)...)

@@ -95,7 +95,7 @@ func (p tab) authenticate(e employee) {
 	p.press("Login")
 }
 
-// logIn presses the button of single sign-on, and logs in at the provider.
+// logIn presses the SSO button, and logs in at the provider.
 func (p tab) logIn(e employee) {
 	p.T.Helper()
 	p.press("Log in with Acme")

@@ -38,7 +38,7 @@ type Cluster interface {
 	HasSession(id parley.SessionID) bool
 	// TicketKey returns the key that signs tickets, or "" if there is none yet.
 	TicketKey() string
-	// SSOSettings returns the settings of single sign-on.
+	// SSOSettings returns the SSO settings.
 	SSOSettings() parley.SSOSettings
 	// SSOUser returns the display name of a person's user, or "" if there is none.
 	SSOUser(p parley.SSOPerson) string

@@ -18,7 +18,7 @@ func newMetrics(reg prometheus.Registerer) metrics {
 			Name: "parley_logins_total", Help: "Logins by outcome: ok, wrong, or overloaded and other failures.",
 		}, []string{"outcome"}),
 		sso: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "parley_sso_logins_total", Help: "Single sign-ons by outcome: ok, refused, or unavailable if the provider was.",
+			Name: "parley_sso_logins_total", Help: "SSO logins by outcome: ok, refused, or unavailable if the provider was.",
 		}, []string{"outcome"}),
 	}
 	// A series must exist before its first event, or Prometheus's increase() misses that event.

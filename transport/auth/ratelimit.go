@@ -49,7 +49,7 @@ type counters struct {
 	users    fair.TokenBucket // new users of the address
 	sessions fair.TokenBucket // new sessions of the address or user
 	commands fair.TokenBucket // commands of the user as an administrator
-	sso      fair.TokenBucket // steps of single sign-on from the address
+	sso      fair.TokenBucket // steps of an SSO login from the address
 }
 
 const (
@@ -71,7 +71,7 @@ var (
 	// The token bucket for the commands of an administrator, each of which writes a line to the log.
 	administerRate = fair.Rate{Burst: 500, Every: time.Second}
 
-	// The token bucket for the steps of single sign-on from an address, which make the node ask the provider.
+	// The token bucket for the steps of an SSO login from an address, which make the node ask the provider.
 	// A login has three steps, and a whole office can share one address.
 	ssoLoginRate = fair.Rate{Burst: 600, Every: 200 * time.Millisecond}
 )
@@ -180,7 +180,7 @@ func (l *rateLimiter) administer(user string) bool {
 	return l.counts[keys.user].commands.Take(time.Now(), administerRate) == 0
 }
 
-// ssoLogin charges a step of single sign-on to an address. It reports whether that is within the rate limit.
+// ssoLogin charges a step of an SSO login to an address. It reports whether that is within the rate limit.
 func (l *rateLimiter) ssoLogin(address string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

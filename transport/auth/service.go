@@ -102,7 +102,7 @@ func (s *service) checkLogin() error {
 	return nil
 }
 
-// credentialIsValid reports whether the account is enabled, and still has the password, single sign-on
+// credentialIsValid reports whether the account is enabled, and still has the password, the SSO identity
 // or the unexpired token with which the caller logged in.
 func (s *service) credentialIsValid(a *parley.Account) bool {
 	if s.sso {
@@ -291,7 +291,7 @@ func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Res
 	return s.permitRoom(send.To, rights.Scope)
 }
 
-// addsTokenWithoutPassword reports whether the command is one of the exceptions to NeedsPassword. A sso
+// addsTokenWithoutPassword reports whether the command is one of the exceptions to NeedsPassword. An SSO
 // login can create any token. A token of the scope full can create webhooks: the web client holds
 // such a token and no password, and a webhook can do nothing that this token cannot.
 func (s *service) addsTokenWithoutPassword(c parley.Command) bool {

@@ -27,7 +27,7 @@ const (
 	ssoLifetime = 10 * time.Minute
 )
 
-// SSOLogins runs the steps of single sign-on for anonymous clients. Only Begin and Finish ask the provider.
+// SSOLogins runs the steps of an SSO login for anonymous clients. Only Begin and Finish ask the provider.
 // No step leaves anything behind on the node, so each may run on another one. All steps go by this
 // node's state, so the caller should first make it catch up with a query.
 //
@@ -40,7 +40,7 @@ type SSOLogins struct {
 	failures     fair.LogLines
 }
 
-// SSOLogins returns the steps of single sign-on. Call it once. redirectURIs returns the URIs to which
+// SSOLogins returns the steps of an SSO login. Call it once. redirectURIs returns the URIs to which
 // the provider may send a browser back.
 func (auth *Authorizer) SSOLogins(redirectURIs func() []string) *SSOLogins {
 	return &SSOLogins{
@@ -141,7 +141,7 @@ func (c *SSOLogins) vouch(ctx context.Context, v parley.Vouch) (parley.Account, 
 		return parley.Account{}, err
 	}
 	a, err := cluster.Account(cluster.SSOUser(v.Person))
-	// Root may have changed the provider or the link meanwhile, and the credential would then be another's.
+	// Root may have changed the provider or the identity meanwhile, and the credential would then be another's.
 	isCurrent := cluster.SSOSettings().Setup == v.Person.Setup && a.SSOSubject == v.Person.Subject
 	if err == nil && (!isCurrent || a.SSOCredential == 0) {
 		err = parley.BadSSOProof.Err()
@@ -179,7 +179,7 @@ func (c *SSOLogins) refuse(address string, p parley.SSOProvider, err error) erro
 		return parley.Errorf(parley.CodePermissionDenied, "%s is not available: log in with your name and your Parley password. "+
 			"If you have none, ask an administrator for a reset link", p.Name).WithReason(parley.ReasonProviderUnavailable)
 	case errors.Is(err, openid.ErrBadClient):
-		return parley.Errorf(parley.CodePermissionDenied, "single sign-on is set up wrongly: %s refuses this chat's client ID or secret. "+
+		return parley.Errorf(parley.CodePermissionDenied, "single sign-on is misconfigured: %s refuses this chat's client ID or secret. "+
 			"Root must correct them with 'parley admin sso set'. Until then, log in with your Parley password",
 			p.Name).WithReason(parley.ReasonSSOLoginRefused)
 	case errors.Is(err, openid.ErrNotInGroup):
@@ -234,7 +234,7 @@ func (auth *Authorizer) openProof(text parley.Secret) (parley.SSOPerson, error) 
 	return p.SSOPerson, nil
 }
 
-// linkSSOIdentity checks a proof, and returns the command that stores the link.
+// linkSSOIdentity checks a proof, and returns the command that stores the identity.
 func (s *service) linkSSOIdentity(c parley.LinkSSOIdentity) (parley.Command, parley.Result) {
 	person, err := s.auth.openProof(c.Proof)
 	if err != nil {

@@ -372,11 +372,11 @@ func TestOwnerHearsOfALink(t *testing.T) {
 		}
 	}
 	s.must(s.as["ann"], parley.LinkSSOIdentity{User: "ann", Proof: s.prove("1", "eve@example.org").Text})
-	wantNotice(s.as["ann"], "now linked to single sign-on of eve@example.org")
+	wantNotice(s.as["ann"], "now linked to the SSO identity of eve@example.org")
 
 	code, hash := parley.NewReset()
 	s.must(s.root, parley.AddReset{User: "ann", Hash: hash, Lifetime: time.Hour})
 	reset := parley.ResetPassword{User: "ann", Code: code, New: "the thief does not know it"}
 	s.must(s.as["any"], reset)
-	wantNotice(s.login(parley.Credentials{User: "ann", Password: reset.New}), "stays linked to single sign-on of eve@example.org")
+	wantNotice(s.login(parley.Credentials{User: "ann", Password: reset.New}), "stays linked to the SSO identity of eve@example.org")
 }

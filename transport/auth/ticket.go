@@ -22,7 +22,7 @@ import (
 type ticket struct {
 	expires     time.Time
 	incarnation parley.Incarnation
-	version     uint64 // Account.Changed; for a ssoTicket, Account.SSOCredential
+	version     uint64 // Account.Changed; for an ssoTicket, Account.SSOCredential
 	kind        ticketKind
 	user        string
 }

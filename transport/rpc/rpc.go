@@ -35,7 +35,7 @@ type Config struct {
 	Service func(address string) parley.Service
 	// Login returns the service for a client's credentials; nil: no logins.
 	Login parley.Login
-	// SSOLogins runs the steps of single sign-on; nil: it is off.
+	// SSOLogins runs the steps of an SSO login; nil: it is off.
 	SSOLogins SSOLogins
 	// NodeID is the name of this node. Each call returns it to the client. Required.
 	NodeID string

@@ -9,7 +9,7 @@ import (
 	"github.com/parley-chat/parley/transport"
 )
 
-// SSOLogins runs the steps of single sign-on for the client at an address. They are no commands or
+// SSOLogins runs the steps of an SSO login for the client at an address. They are no commands or
 // queries, because they must not hold a slot of those while the provider is silent. Refusals are errors.
 type SSOLogins interface {
 	Begin(ctx context.Context, address, redirectURI string) (parley.SSOAttempt, error)

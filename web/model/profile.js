@@ -50,7 +50,7 @@ export async function loadProfile() {
 export const isAdministrator = () => administrator;
 
 /**
- * Returns the name of the company's login provider, or '' if that login is off; whether the user is linked with it;
+ * Returns the name of the identity provider, or '' if SSO is off; whether the user is linked with it;
  * and whether the user has come through it, and has not chosen a password.
  */
 export const ssoStatus = () => sso;

@@ -19,9 +19,9 @@ const passwordInput = $input('#password');
 const submit = $input('#enter form > .go');
 /** A new name is not enough, because the cluster wants an invitation. */
 let registrationClosed = false;
-/** The name of the company's login provider, or '' if there is none. */
+/** The name of the identity provider, or '' if there is none. */
 let provider = '';
-/** Why single sign-on from which the user has just come back has failed. */
+/** Why the SSO login that the user has just returned from failed. */
 let ssoProblem = '';
 
 /** @param {string} problem */

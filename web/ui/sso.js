@@ -84,7 +84,7 @@ const describeOutage = () => `${provider} does not answer. ${adviceWithoutProvid
 
 const adviceWithoutProvider = () => login.authorization
   ? 'You stay logged in. Try again later.'
-  : 'Log in below with your Parley password. If you have none, ask an administrator for a link.';
+  : 'Log in below with your Parley password. If you have none, ask an administrator for a reset link.';
 
 /** @param {unknown} error */
 function explain(error) {
@@ -144,7 +144,7 @@ async function continueAsUser(person) {
     const owner = `your login at ${provider} belongs to the user ${person.user}`;
     throw new Refusal({ message: `${owner}. This browser stays logged in as ${login.user}` });
   }
-  const admission = await (person.user ? admitPerson(person) : askForLink(person));
+  const admission = await (person.user ? admitPerson(person) : askToLinkAccount(person));
   if (!admission) return;
   if (admission.hasPassword) await tell('You are linked', `You can log in with ${provider}, or with your password.`);
   else await askForFirstPassword(admission);
@@ -168,14 +168,14 @@ function askForName(person) {
   return ask('Choose your name', [
     make('p', {}, `${describePerson(person)} Everybody here sees your name, and it cannot be changed later.`),
     nameField({ value: person.suggestedName ?? '' }),
-  ], ['Continue', create], { 'I have an account': () => askForLink(person), Cancel: () => undefined });
+  ], ['Continue', create], { 'I have an account': () => askToLinkAccount(person), Cancel: () => undefined });
 }
 
 /**
  * @param {Person} person
  * @returns {Promise<Admission | undefined>} undefined if the user has canceled
  */
-function askForLink(person) {
+function askToLinkAccount(person) {
   const loggedIn = Boolean(login.authorization);
   /** @param {Record<string, string>} values */
   const link = async ({ name, password }) => {

@@ -6324,7 +6324,7 @@ type Account struct {
 	ResetExpires *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=reset_expires,json=resetExpires,proto3" json:"reset_expires,omitempty"`
 	// The user is linked to a person at the identity provider.
 	SsoLinked bool `protobuf:"varint,8,opt,name=sso_linked,json=ssoLinked,proto3" json:"sso_linked,omitempty"`
-	// The email address by which the company knows the user. It may be empty. Without sso_linked,
+	// The email address by which the identity provider knows the user. It may be empty. Without sso_linked,
 	// root has reserved the user for it.
 	SsoAddress    string `protobuf:"bytes,9,opt,name=sso_address,json=ssoAddress,proto3" json:"sso_address,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -7258,7 +7258,7 @@ func (x *LinkSSOIdentityRequest) GetProof() string {
 	return ""
 }
 
-// LinkSSOIdentityResponse confirms the link.
+// LinkSSOIdentityResponse confirms that the identity is linked.
 type LinkSSOIdentityResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields

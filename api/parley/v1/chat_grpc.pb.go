@@ -308,7 +308,7 @@ type ChatServiceClient interface {
 	// Then it sets the password, and removes the user's devices, and all tokens but webhooks.
 	// Errors: PERMISSION_DENIED, BAD_PASSWORD.
 	ResetPassword(ctx context.Context, in *ResetPasswordRequest, opts ...grpc.CallOption) (*ResetPasswordResponse, error)
-	// BeginSSOLogin starts a login at the company's OpenID Connect provider; see
+	// BeginSSOLogin starts a login at the OIDC identity provider; see
 	// docs/sso.md. It needs no login. It asks the provider, and waits for it for up to 5 s.
 	// Error: PERMISSION_DENIED, with the reason PROVIDER_UNAVAILABLE if the provider is down.
 	BeginSSOLogin(ctx context.Context, in *BeginSSOLoginRequest, opts ...grpc.CallOption) (*BeginSSOLoginResponse, error)
@@ -940,7 +940,7 @@ type ChatServiceServer interface {
 	// Then it sets the password, and removes the user's devices, and all tokens but webhooks.
 	// Errors: PERMISSION_DENIED, BAD_PASSWORD.
 	ResetPassword(context.Context, *ResetPasswordRequest) (*ResetPasswordResponse, error)
-	// BeginSSOLogin starts a login at the company's OpenID Connect provider; see
+	// BeginSSOLogin starts a login at the OIDC identity provider; see
 	// docs/sso.md. It needs no login. It asks the provider, and waits for it for up to 5 s.
 	// Error: PERMISSION_DENIED, with the reason PROVIDER_UNAVAILABLE if the provider is down.
 	BeginSSOLogin(context.Context, *BeginSSOLoginRequest) (*BeginSSOLoginResponse, error)

@@ -84,7 +84,7 @@ type User struct {
 	WorkingDevice bool `json:"working_device"` // the policy allows one of them, and it is not known to fail
 
 	SSOLinked  bool   `json:"sso_linked,omitempty"`  // to a person at the identity provider
-	SSOAddress string `json:"sso_address,omitempty"` // without a link: the user is reserved for it
+	SSOAddress string `json:"sso_address,omitempty"` // without SSOLinked, the user is reserved for it
 }
 
 // Users is the result of [ListUsers].

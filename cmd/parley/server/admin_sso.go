@@ -27,7 +27,7 @@ func (v *server) setSSO(ctx context.Context, req adminapi.SSOProvider) (adminapi
 	issuer, err := url.Parse(req.Issuer)
 	if err != nil || !openid.IsIssuer(req.Issuer) {
 		return adminapi.SSO{}, parley.Errorf(parley.CodeBadRequest,
-			"%.80q is no issuer: use a URL such as https://login.example.org; http works only for this machine", req.Issuer).
+			"%.80q is not an OIDC issuer: use a URL such as https://login.example.org; http works only for this machine", req.Issuer).
 			WithReason(parley.ReasonBadPolicy)
 	}
 	if err := new(openid.Client).Check(ctx, req.Issuer); err != nil {
@@ -92,9 +92,9 @@ func (v *server) revokeSince(ctx context.Context, req adminapi.RevokeSinceReques
 	if r.Credentials, err = v.node.CredentialsSince(req.Since); err != nil {
 		return r, err
 	}
-	for _, l := range v.node.SSOIdentities() {
-		if !l.Created.Before(req.Since) {
-			r.Linked = append(r.Linked, l.User)
+	for _, id := range v.node.SSOIdentities() {
+		if !id.Created.Before(req.Since) {
+			r.Linked = append(r.Linked, id.User)
 		}
 	}
 	if req.Yes {

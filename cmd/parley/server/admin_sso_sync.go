@@ -57,32 +57,32 @@ const fewLeavers = 3
 
 // planSync decides whom a list of addresses and subjects disables. It refuses a list that looks like the
 // output of a failed script. yes confirms one that disables many, or all.
-func planSync(links []fsm.SSOIdentity, staff []string, yes bool) (adminapi.Sync, error) {
+func planSync(identities []fsm.SSOIdentity, staff []string, yes bool) (adminapi.Sync, error) {
 	plan := adminapi.Sync{Disabled: []adminapi.Leaver{}}
 	addresses, subjects, err := parseStaff(staff)
 	if err != nil {
 		return plan, err
 	}
-	if len(addresses) == 0 && !slices.ContainsFunc(links, func(l fsm.SSOIdentity) bool { return subjects[l.Subject] }) {
+	if len(addresses) == 0 && !slices.ContainsFunc(identities, func(id fsm.SSOIdentity) bool { return subjects[id.Subject] }) {
 		return plan, parley.Errorf(parley.CodeBadRequest, "the list has no email address, and no sub of a linked user: nobody was disabled")
 	}
 	holders := make(map[string]int)
-	for _, l := range links {
+	for _, id := range identities {
 		switch {
-		case l.Disabled:
-			if subjects[l.Subject] || addresses[l.Address] {
-				plan.StillDisabled = append(plan.StillDisabled, l.User)
+		case id.Disabled:
+			if subjects[id.Subject] || addresses[id.Address] {
+				plan.StillDisabled = append(plan.StillDisabled, id.User)
 			}
-		case subjects[l.Subject]:
+		case subjects[id.Subject]:
 			plan.Staying++
-		case addresses[l.Address]:
+		case addresses[id.Address]:
 			plan.Staying++
-			holders[l.Address]++
-			if holders[l.Address] == 2 {
-				plan.Shared = append(plan.Shared, l.Address)
+			holders[id.Address]++
+			if holders[id.Address] == 2 {
+				plan.Shared = append(plan.Shared, id.Address)
 			}
 		default:
-			plan.Disabled = append(plan.Disabled, adminapi.Leaver{User: l.User, Address: l.Address})
+			plan.Disabled = append(plan.Disabled, adminapi.Leaver{User: id.User, Address: id.Address})
 		}
 	}
 	leaving := len(plan.Disabled)
@@ -98,15 +98,15 @@ func planSync(links []fsm.SSOIdentity, staff []string, yes bool) (adminapi.Sync,
 			"the list lacks %d of %d linked users, which is more than %d and over a tenth: %s. Nobody was disabled; if the list is right, add --yes",
 			leaving, all, fewLeavers, nameSome(plan.Disabled))
 	}
-	plan.Unknown = unknownSubjects(links, staff)
+	plan.Unknown = unknownSubjects(identities, staff)
 	return plan, nil
 }
 
-// unknownSubjects returns the entries of a list that are neither an address nor the subject of a link.
-func unknownSubjects(links []fsm.SSOIdentity, staff []string) []string {
+// unknownSubjects returns the entries of a list that are neither an address nor the subject of an SSO identity.
+func unknownSubjects(identities []fsm.SSOIdentity, staff []string) []string {
 	known := make(map[string]bool)
-	for _, l := range links {
-		known[l.Subject] = true
+	for _, id := range identities {
+		known[id.Subject] = true
 	}
 	return slices.DeleteFunc(slices.Clone(staff), func(entry string) bool {
 		_, isAddress := parley.FoldAddress(entry)

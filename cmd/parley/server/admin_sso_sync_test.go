@@ -10,12 +10,12 @@ import (
 )
 
 // staffOf returns n linked users and their addresses.
-func staffOf(n int) (links []fsm.SSOIdentity, addresses []string) {
+func staffOf(n int) (identities []fsm.SSOIdentity, addresses []string) {
 	for i := range n {
-		links = append(links, fsm.SSOIdentity{User: fmt.Sprint("u", i), Subject: fmt.Sprint("sub", i), Address: fmt.Sprintf("u%d@example.org", i)})
-		addresses = append(addresses, links[i].Address)
+		identities = append(identities, fsm.SSOIdentity{User: fmt.Sprint("u", i), Subject: fmt.Sprint("sub", i), Address: fmt.Sprintf("u%d@example.org", i)})
+		addresses = append(addresses, identities[i].Address)
 	}
-	return links, addresses
+	return identities, addresses
 }
 
 func TestSyncNeedsYesForMoreThanThreeAndATenth(t *testing.T) {
@@ -23,9 +23,9 @@ func TestSyncNeedsYesForMoreThanThreeAndATenth(t *testing.T) {
 		users, missing int
 		needsYes       bool
 	}{{4, 3, false}, {5, 4, true}, {39, 4, true}, {40, 4, false}, {100, 10, false}, {100, 11, true}} {
-		links, addresses := staffOf(c.users)
+		identities, addresses := staffOf(c.users)
 		for _, yes := range []bool{false, true} {
-			plan, err := planSync(links, addresses[c.missing:], yes)
+			plan, err := planSync(identities, addresses[c.missing:], yes)
 			if (err != nil) != (c.needsYes && !yes) || len(plan.Disabled) != c.missing {
 				t.Errorf("%+v, yes %v: %d to disable, %v", c, yes, len(plan.Disabled), err)
 			}
@@ -34,21 +34,21 @@ func TestSyncNeedsYesForMoreThanThreeAndATenth(t *testing.T) {
 }
 
 func TestSyncNeedsYesForAListThatMatchesNobody(t *testing.T) {
-	links, _ := staffOf(3)
+	identities, _ := staffOf(3)
 	for _, yes := range []bool{false, true} {
-		if _, err := planSync(links, []string{"u0@example.com"}, yes); (err == nil) != yes {
+		if _, err := planSync(identities, []string{"u0@example.com"}, yes); (err == nil) != yes {
 			t.Errorf("yes %v: %v", yes, err)
 		}
 	}
 }
 
 func TestSyncRefusesTheOutputOfAFailedScript(t *testing.T) {
-	links, _ := staffOf(2)
+	identities, _ := staffOf(2)
 	for _, staff := range [][]string{
 		nil, {""}, {"Unauthorized"}, {"u0", "u1"}, {"u0@example.org", "ldap_bind: Can't contact LDAP server"},
 		{"u0@example.org,u1@example.org"}, {"u0@example.org", `"u1@example.org"`}, {"Ann <u0@example.org>"},
 	} {
-		if _, err := planSync(links, staff, true); err == nil || !strings.Contains(err.Error(), "nobody was disabled") {
+		if _, err := planSync(identities, staff, true); err == nil || !strings.Contains(err.Error(), "nobody was disabled") {
 			t.Errorf("%q: %v", staff, err)
 		}
 	}

@@ -22,11 +22,11 @@ import (
 func (r *adminCmd) ssoCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "sso",
-		Short: "Let people log in at the company's OpenID Connect provider",
-		Long: `SSO shows the provider at which people log in, and the redirect URIs to register
-there. It also shows them before a provider is set.
+		Short: "Set up single sign-on (SSO) with an OIDC identity provider",
+		Long: `Without a subcommand, this shows the settings for single sign-on (SSO), and the redirect
+URIs to register with your OpenID Connect (OIDC) identity provider, even before you set one.
 
-The provider only lets people in. Passwords and tokens work while it is down, and
+Parley needs the provider only for SSO logins. Passwords and tokens work while it is down, and
 'parley admin sync' disables those who have left.`,
 		Args: cli.OnlySubcommands,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -35,7 +35,7 @@ The provider only lets people in. Passwords and tokens work while it is down, an
 	}
 	cmd.AddCommand(r.setSSOCmd(), r.revokeSinceCmd(), &cobra.Command{
 		Use:   "off",
-		Short: "Turn single sign-on off; passwords, tokens and links stay",
+		Short: "Turn off single sign-on; passwords, tokens and SSO identities stay",
 		Args:  cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runRestriction(cmd, r, adminapi.TurnOffSSO, adminapi.None{}, func(adminapi.SSO) error {
@@ -53,7 +53,7 @@ func (r *adminCmd) setSSOCmd() *cobra.Command {
 	var secretFile string
 	cmd := &cobra.Command{
 		Use:   "set --issuer URL --client-id ID --client-secret-file FILE",
-		Short: "Turn single sign-on on, or replace all its settings",
+		Short: "Turn on single sign-on, or replace all its settings",
 		Long: `Set checks that the provider answers, stores the settings for all nodes, and prints the
 redirect URIs to register at the provider. No node needs a restart.
 
@@ -78,9 +78,9 @@ Whoever controls the provider can then log in as any linked user.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&args.Issuer, "issuer", "", "the provider's `URL`, exactly as it calls itself")
-	f.StringVar(&args.ClientID, "client-id", "", "`ID` of Parley at the provider")
-	f.StringVar(&secretFile, "client-secret-file", "", "`file` with Parley's secret at the provider, instead of "+cli.ClientSecretEnv)
+	f.StringVar(&args.Issuer, "issuer", "", "the identity provider's issuer `URL`, exactly as it reports it")
+	f.StringVar(&args.ClientID, "client-id", "", "Parley's OIDC client `ID`")
+	f.StringVar(&secretFile, "client-secret-file", "", "`file` with Parley's OIDC client secret, instead of "+cli.ClientSecretEnv)
 	f.StringVar(&args.Group, "group", "", "let in only the members of this `group` (default: all whom the provider knows)")
 	f.StringVar(&args.ProviderName, "name", "", "`name` on the button \"Log in with ...\" (default: the issuer's host)")
 	f.Lookup("name").Annotations = map[string][]string{cli.CommandLineOnly: nil} // elsewhere, it is the name of the node
@@ -106,7 +106,8 @@ func (r *adminCmd) checkReplacement(cmd *cobra.Command, args adminapi.SSOProvide
 		}
 	}
 	if old.Issuer != "" && old.Issuer != args.Issuer {
-		fmt.Fprintf(r.Stderr, "warning: the links to %s do not work at another issuer: people link their users again, or root does\n", cli.Escape(old.Issuer))
+		fmt.Fprintf(r.Stderr, "warning: the SSO identities from %s do not work with another issuer: "+
+			"each user must be linked again, by its owner or by root\n", cli.Escape(old.Issuer))
 	}
 	return nil
 }
@@ -136,10 +137,10 @@ func (r *adminCmd) revokeSinceCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "revoke --since TIME",
 		Short: "After a break-in at the provider, end all passwords and tokens made since then",
-		Long: `Revoke locks out an intruder who has controlled the provider. In one step, it turns sso
-login off, and ends every password, token, webhook and device that was made since TIME, and
-the invitations and reset links of administrators. That concerns users without a link, too:
-an intruder can reach them through an administrator. Older passwords and tokens stay.
+		Long: `Revoke locks out an intruder who has controlled the identity provider. In one step, it turns
+off SSO, and ends every password, token, webhook and device that was made since TIME, and
+the invitations and reset links of administrators. This includes users without an SSO identity,
+whom an intruder can reach through an administrator. Older passwords and tokens stay.
 
 Without --yes, it only lists what would end.`,
 		Args: cli.ExactArgs(),
@@ -174,7 +175,7 @@ func (r *adminCmd) showRevocation(rev adminapi.Revocation) error {
 	}
 	if rev.Revoked {
 		fmt.Fprintln(w, "These credentials have ended, with the invitations and reset links of administrators. Single sign-on is off.\n"+
-			"Who has lost a password needs 'parley admin reset USER', or 'parley admin passwd USER'.\n"+
+			"Anyone who has lost a password needs 'parley admin reset USER', or 'parley admin passwd USER'.\n"+
 			"Replace each webhook that has ended, or its alerts are lost: see 'parley token issue --help'.")
 	} else {
 		fmt.Fprintln(w, "Nothing has changed. --yes ends these credentials, and turns single sign-on off.")
@@ -201,7 +202,7 @@ func describeCredentials(c fsm.NewCredentials) string {
 func (r *adminCmd) linkCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "link USER ADDRESS",
-		Short: "Give an existing user to the person with this email address at the company",
+		Short: "Link an existing user to the SSO identity with this email address",
 		Long: `Link reserves a user for an email address. The first SSO login with that address gets
 the user, if the provider has verified the address and the person has no user yet.
 
@@ -223,7 +224,7 @@ If the user is linked already, only the address that 'parley admin sync' looks f
 func (r *adminCmd) unlinkCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "unlink USER",
-		Short: "Separate a user from single sign-on; the password and the tokens stay",
+		Short: "Remove a user's SSO identity; the password and the tokens stay",
 		Args:  cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runRestriction(cmd, r, adminapi.UnlinkUser, adminapi.UserName{User: args[0]},
@@ -236,13 +237,13 @@ func (r *adminCmd) syncCmd() *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "sync FILE",
-		Short: "Disable the linked users who no longer work at the company",
-		Long: `Sync reads the list of all who work at the company, and disables the linked users who are
+		Short: "Disable the SSO users who are not in a list of staff",
+		Long: `Sync reads a list of your staff, and disables the users with an SSO identity who are
 not in it. FILE has one email address, or one "sub" of the provider, on each line. Empty
 lines and those that begin with # are skipped. FILE - is the standard input.
 
 It refuses an empty list. It needs --yes to disable all linked users, or more than three who
-are also over a tenth of them. It enables nobody, and leaves users without a link alone.`,
+are also over a tenth of them. It enables nobody, and ignores users without an SSO identity.`,
 		Args: cli.ExactArgs("the file with the addresses"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			staff, err := readStaff(args[0], r.Stdin)

@@ -89,7 +89,7 @@ func describeUser(u adminapi.User) string {
 	if u.SSOLinked {
 		is = append(is, "single sign-on: "+cmp.Or(cli.Escape(u.SSOAddress), "no verified address"))
 	} else if u.SSOAddress != "" {
-		is = append(is, "sso address: "+cli.Escape(u.SSOAddress))
+		is = append(is, "SSO address: "+cli.Escape(u.SSOAddress))
 	}
 	if !u.Password {
 		is = append(is, "no password")
@@ -124,7 +124,7 @@ take over the account of any user who is none.`,
 func (r *adminCmd) demoteCmd() *cobra.Command {
 	return &cobra.Command{
 		Use:   "demote USER",
-		Short: "Take the role from an administrator, which also ends that user's links",
+		Short: "Take the role from an administrator, which also ends their invitations and reset links",
 		Args:  cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runAction(cmd, r, adminapi.DemoteUser, adminapi.UserName{User: args[0]}, r.showUser("%s is no administrator"))
