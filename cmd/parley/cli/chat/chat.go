@@ -430,7 +430,9 @@ func (c *chat) execute(ctx context.Context, cmd chatCommand) (string, error) {
 		messages, err := fetchHistory(ctx, c, query, transcript.Period{})
 		var newest parley.MessageID
 		for _, m := range messages {
-			c.showMessage(m, c.currentUser())
+			if err := c.showMessage(m, c.currentUser()); err != nil {
+				return "", err
+			}
 			edit, _ := parley.ParseMessageID(m.Attributes.Get(parley.AttrEdited))
 			newest = max(newest, m.ID, edit)
 		}

@@ -21,7 +21,7 @@ import (
 func newTestChat(t *testing.T, f *parleytest.Fake, in io.Reader, out io.Writer) *chat {
 	t.Helper()
 	c := &chat{
-		screen: &pipe{in: in, out: out}, login: &cli.LoginFlags{},
+		screen: &pipe{in: in, out: out, hangUp: func(error) {}}, login: &cli.LoginFlags{},
 		backend: backend{
 			Service: f, session: cli.NewSession(f), close: func() {},
 			withTimeout: func(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -124,6 +124,25 @@ func TestChatMarksAsReadOnlyOnTerminal(t *testing.T) {
 				t.Errorf("%s, interactive=%v: %+v, %v", verb, interactive, r.Conversations, err)
 			}
 		}
+	}
+}
+
+func TestHistoryThatCannotBeShownStaysUnread(t *testing.T) {
+	f := parleytest.NewFake()
+	defer f.Close()
+	if _, err := converse(t, f, "create a\ncreate b\nconnect b\nsend a hi\n"); err != nil {
+		t.Fatal(err)
+	}
+	_, broken := io.Pipe()
+	broken.Close()
+	c := newTestChat(t, f, nil, broken)
+	c.user, c.interactive = "a", true
+	if _, err := c.execute(t.Context(), chatCommand{verb: "history", target: "b"}); !errors.Is(err, io.ErrClosedPipe) {
+		t.Errorf("history returned %v, want the error of the screen", err)
+	}
+	r, err := parley.Ask(t.Context(), f, parley.Conversations{User: "a"})
+	if err != nil || r.Conversations[0].Unread != 1 {
+		t.Errorf("got %+v, %v, want one unread message", r.Conversations, err)
 	}
 }
 
