@@ -7,6 +7,7 @@ SEED       ?= 0
 RUNS       ?= 1
 DURATION   ?= 1h
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
+ERRCHECK    = github.com/kisielk/errcheck@v1.30.0
 CYCLONEDX   = github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 BUF         = github.com/bufbuild/buf/cmd/buf@v1.75.0
 GOVULNCHECK = golang.org/x/vuln/cmd/govulncheck@v1.8.0
@@ -22,11 +23,12 @@ test: ## all tests but the slow and optional ones; lists what was skipped
 	@GO='$(GO)' .ci/test ./...
 
 .PHONY: lint
-lint: lint-web ## gofmt, vet, iflint, staticcheck, licences, known vulnerabilities, and lint-web
+lint: lint-web ## gofmt, vet, iflint, staticcheck, errcheck, licences, known vulnerabilities, and lint-web
 	@files=$$(gofmt -l .); [ -z "$$files" ] || { echo "gofmt: $$files"; exit 1; }
 	$(GO) vet ./...
 	$(GO) run ./test/lab/iflint
 	$(GO) run $(STATICCHECK) ./...
+	GO='$(GO)' .ci/errcheck $(ERRCHECK)
 	GO='$(GO)' .ci/licences
 	.ci/vulncheck $(GOVULNCHECK)
 

@@ -184,7 +184,7 @@ func (c *Client) request(r *http.Request, read func(*http.Response) error) error
 		return read(answer)
 	}
 	var refused refusal
-	json.NewDecoder(io.LimitReader(answer.Body, 1<<16)).Decode(&refused) //nolint:errcheck // a proxy sends no JSON
+	_ = json.NewDecoder(io.LimitReader(answer.Body, 1<<16)).Decode(&refused) // a proxy sends no JSON
 	if err := refused.err(); err != nil {
 		return err
 	}
@@ -206,11 +206,11 @@ func (c *Client) newHTTP() *http.Transport {
 type stallTimeoutConn struct{ net.Conn }
 
 func (c stallTimeoutConn) Read(b []byte) (int, error) {
-	c.SetDeadline(time.Now().Add(stallTimeout)) //nolint:errcheck // Read fails then
+	c.SetDeadline(time.Now().Add(stallTimeout))
 	return c.Conn.Read(b)
 }
 
 func (c stallTimeoutConn) Write(b []byte) (int, error) {
-	c.SetDeadline(time.Now().Add(stallTimeout)) //nolint:errcheck // Write fails then
+	c.SetDeadline(time.Now().Add(stallTimeout))
 	return c.Conn.Write(b)
 }

@@ -24,19 +24,19 @@ type slowAnswer struct {
 
 // serve answers one upload on nc.
 func (a slowAnswer) serve(nc net.Conn, r *http.Request) {
-	io.Copy(io.Discard, r.Body) //nolint:errcheck // the client then fails
+	io.Copy(io.Discard, r.Body) // the client then fails
 	if !r.URL.Query().Has("progress") {
 		return
 	}
-	io.WriteString(nc, "HTTP/1.1 202 Accepted\r\nConnection: close\r\n\r\n") //nolint:errcheck // as above
+	io.WriteString(nc, "HTTP/1.1 202 Accepted\r\nConnection: close\r\n\r\n") // as above
 	for range a.copying / (2 * time.Second) {
 		time.Sleep(2 * time.Second) // a node reports its progress this often
-		io.WriteString(nc, "\n")    //nolint:errcheck // as above
+		io.WriteString(nc, "\n")    // as above
 	}
 	if a.result != nil {
-		json.NewEncoder(nc).Encode(a.result) //nolint:errcheck // as above
+		json.NewEncoder(nc).Encode(a.result) // as above
 	}
-	io.Copy(io.Discard, nc) //nolint:errcheck // until the client closes it
+	io.Copy(io.Discard, nc) // until the client closes it
 }
 
 func TestUploadWaitsForANodeThatCopiesAndLeavesOneThatDoesNot(t *testing.T) {

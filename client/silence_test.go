@@ -38,14 +38,14 @@ var callers = []struct {
 func query(ctx context.Context, c *Client, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	c.Get(ctx, parley.Users{})        //nolint:errcheck // it may fail
+	c.Get(ctx, parley.Users{})        // it may fail
 	time.Sleep(10 * time.Millisecond) // virtual time must go on
 }
 
 func command(ctx context.Context, c *Client, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	c.Session().Do(ctx, parley.Send{To: "bob", Body: "x"}) //nolint:errcheck // it may fail
+	c.Session().Do(ctx, parley.Send{To: "bob", Body: "x"}) // it may fail
 	time.Sleep(10 * time.Millisecond)
 }
 

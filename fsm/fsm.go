@@ -318,7 +318,7 @@ var emptyDB = sync.OnceValues(func() (*bbolt.DB, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer os.RemoveAll(dir)
+	defer func() { _ = os.RemoveAll(dir) }() // at worst, a small temporary file stays
 	path := filepath.Join(dir, checkpointName)
 	if err := createDB(path); err != nil {
 		return nil, err

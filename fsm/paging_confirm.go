@@ -85,7 +85,7 @@ const (
 
 func (st *state) signConfirmLink(claim []byte) []byte {
 	mac := hmac.New(sha256.New, []byte("confirm\x00"+st.ticketKey)) // the prefix keeps it from signing a ticket
-	mac.Write(claim)                                                //nolint:errcheck // it never fails
+	mac.Write(claim)
 	return mac.Sum(nil)[:confirmMACSize]
 }
 

@@ -74,7 +74,7 @@ func newGuarded(t testing.TB) *fullStack {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
-	wg.Go(func() { transport.New(transport.Config{Protocols: protocols}).Serve(ctx, ln) }) //nolint:errcheck // the listener is ours
+	wg.Go(func() { transport.New(transport.Config{Protocols: protocols}).Serve(ctx, ln) }) // the listener is ours
 	g.calls, err = grpc.NewClient("passthrough:///"+g.addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
@@ -301,7 +301,7 @@ func (g *fullStack) speak(t *testing.T, out []byte) {
 	defer nc.Close()
 	nc.SetDeadline(time.Now().Add(patience))
 	go func() {
-		nc.Write(out) //nolint:errcheck // the node may already have closed the connection
+		nc.Write(out) // the node may already have closed the connection
 		nc.(*net.TCPConn).CloseWrite()
 	}()
 	if _, err := io.Copy(io.Discard, nc); err != nil && strings.Contains(err.Error(), "timeout") {

@@ -226,15 +226,16 @@ func (n *Node) closeStorage() error {
 	return errors.Join(errs...)
 }
 
-// closeAfterFailedOpen releases whatever a failed Open has acquired.
+// closeAfterFailedOpen releases whatever a failed Open has acquired. It ignores errors, because the
+// caller needs to see that of Open.
 func (n *Node) closeAfterFailedOpen() {
 	if n.raft != nil {
-		n.raft.Shutdown().Error()
+		_ = n.raft.Shutdown().Error()
 	}
 	if n.link != nil {
 		n.link.Close()
 	}
-	n.closeStorage()
+	_ = n.closeStorage()
 }
 
 // within runs f and waits for its result, but only until ctx is done. f then keeps running in the

@@ -111,5 +111,5 @@ func setReset(tcp *net.TCPConn, reset bool) {
 	if reset {
 		linger = 0
 	}
-	tcp.SetLinger(linger) //nolint:errcheck // the connection may be closed already
+	_ = tcp.SetLinger(linger) // the connection may be closed already
 }

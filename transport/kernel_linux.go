@@ -26,7 +26,7 @@ func limitUnsent(tcp *net.TCPConn, n int) error {
 // the TCP handshake, so setting it on an accepted connection would be too late.
 func limitSegments(_, _ string, raw syscall.RawConn) error {
 	return raw.Control(func(fd uintptr) {
-		unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, segmentSize) //nolint:errcheck // optional
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, segmentSize) // optional
 	})
 }
 
@@ -37,7 +37,7 @@ func kernelBytes(tcp *net.TCPConn) (received, unsent int) {
 	if err != nil {
 		return 0, 0
 	}
-	raw.Control(func(fd uintptr) { //nolint:errcheck // a closed connection has no buffers
+	_ = raw.Control(func(fd uintptr) { // a closed connection has no buffers
 		received, _ = unix.IoctlGetInt(int(fd), unix.SIOCINQ)
 		unsent, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ)
 	})

@@ -12,10 +12,10 @@ import (
 // that it has not read yet. So HangUp first half-closes the connection, and then drains its input
 // for up to a second, until the peer closes too (a lingering close).
 func HangUp(nc net.Conn) {
-	defer nc.Close() //nolint:errcheck // there is no way to handle it
+	defer nc.Close()
 	half, ok := nc.(interface{ CloseWrite() error })
 	if !ok || half.CloseWrite() != nil || nc.SetReadDeadline(time.Now().Add(time.Second)) != nil {
 		return
 	}
-	io.Copy(io.Discard, nc) //nolint:errcheck // this only waits for the peer to close
+	_, _ = io.Copy(io.Discard, nc) // this only waits for the peer to close
 }

@@ -153,7 +153,7 @@ func (r *FrameReader) Read(f *Frame) error {
 		return unexpectedEOF(err, true)
 	}
 	err = parseFrame(f, b[prefixLen:])
-	r.br.Discard(prefixLen + n) //nolint:errcheck // it has just been peeked
+	_, _ = r.br.Discard(prefixLen + n) // it has just been peeked
 	return err
 }
 
@@ -165,7 +165,7 @@ func (r *FrameReader) readLarge(f *Frame, n int) error {
 			return err
 		}
 	}
-	r.br.Discard(prefixLen) //nolint:errcheck // it has just been peeked
+	_, _ = r.br.Discard(prefixLen) // it has just been peeked
 	b := r.buf[:0]
 	for len(b) < n {
 		if len(b) == cap(b) {

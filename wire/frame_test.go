@@ -405,7 +405,7 @@ func TestReady(t *testing.T) {
 		want  bool
 	}{{b[:3], false}, {b[:4], false}, {b[:5], false}, {b, true}, {[]byte{255, 255, 255, 255}, true}} {
 		br := bufio.NewReader(bytes.NewReader(c.bytes))
-		br.Peek(len(c.bytes)) //nolint:errcheck // it is there
+		br.Peek(len(c.bytes)) // it is there
 		if got := NewFrameReader(br, 0).Ready(); got != c.want {
 			t.Errorf("%x: %v", c.bytes, got)
 		}

@@ -20,7 +20,7 @@ const redacted = "[secret]"
 // Format implements [fmt.Formatter].
 func (s Secret) Format(f fmt.State, _ rune) {
 	if s != "" {
-		f.Write([]byte(redacted)) //nolint:errcheck // as fmt does
+		_, _ = f.Write([]byte(redacted)) // as fmt does
 	}
 }
 

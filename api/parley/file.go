@@ -45,7 +45,7 @@ type FileID [16]byte
 // NewFileID returns the ID for an upload that begins now.
 func NewFileID(now time.Time) (id FileID) {
 	binary.BigEndian.PutUint64(id[:], uint64(now.UnixMilli())<<16)
-	rand.Read(id[6:]) //nolint:errcheck // never fails
+	rand.Read(id[6:])
 	return id
 }
 

@@ -23,7 +23,7 @@ type SessionID [16]byte
 // the first command gets [CodeSessionOver] with an index to use for the next ID.
 func NewSessionID(index uint64) (id SessionID) {
 	binary.BigEndian.PutUint64(id[:], index<<16)
-	rand.Read(id[6:]) //nolint:errcheck // never fails
+	rand.Read(id[6:])
 	return id
 }
 

@@ -36,7 +36,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // text cannot be derived from the hash.
 func NewToken(user string) (Secret, Hash) {
 	secret := make([]byte, tokenSecret, tokenSecret+len(user)+4)
-	rand.Read(secret) //nolint:errcheck // it never fails
+	rand.Read(secret)
 	return encodeToken(tokenPrefix, append(secret, user...)), sha256.Sum256(secret)
 }
 
@@ -76,7 +76,7 @@ func ParseReset(text Secret) (h Hash, ok bool) { return parseCode(resetPrefix, t
 
 func newCode(prefix string) (Secret, Hash) {
 	secret := make([]byte, codeSecret, codeSecret+4)
-	rand.Read(secret) //nolint:errcheck // it never fails
+	rand.Read(secret)
 	return encodeToken(prefix, secret), sha256.Sum256(secret)
 }
 

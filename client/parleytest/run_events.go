@@ -212,7 +212,7 @@ func (s *suite) keepTyping(conversation, user string) (stop func()) {
 	var running sync.WaitGroup
 	running.Go(func() {
 		for ctx.Err() == nil {
-			s.svc.Get(ctx, parley.Presence{Conversation: conversation, By: user, Typing: true}) //nolint:errcheck // it is repeated
+			s.svc.Get(ctx, parley.Presence{Conversation: conversation, By: user, Typing: true}) // it is repeated
 			pause.For(ctx, time.Second)
 		}
 	})

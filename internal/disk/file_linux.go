@@ -42,6 +42,6 @@ func onDescriptor(f *os.File, call func(fd int) error) error {
 func willNeed(address, size uintptr) {
 	const step = 128 << 10 // for some disks, the kernel prefetches no more than this per call
 	for done := uintptr(0); done < size; done += step {
-		unix.Syscall(unix.SYS_MADVISE, address+done, step, unix.MADV_WILLNEED) //nolint:errcheck // only advice
+		_, _, _ = unix.Syscall(unix.SYS_MADVISE, address+done, step, unix.MADV_WILLNEED) // only advice
 	}
 }

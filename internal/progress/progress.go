@@ -61,12 +61,12 @@ type reader struct {
 func (r *reader) Read(b []byte) (int, error) {
 	if r.due <= 0 {
 		r.due = Step
-		r.setDeadline(time.Now().Add(r.timeout)) //nolint:errcheck // the connection is closed, so Read fails
+		_ = r.setDeadline(time.Now().Add(r.timeout)) // the connection is closed, so Read fails
 	}
 	n, err := r.r.Read(b)
 	r.due -= n
 	if err == io.EOF {
-		r.setDeadline(time.Time{}) //nolint:errcheck // as above
+		_ = r.setDeadline(time.Time{}) // as above
 	}
 	return n, err
 }

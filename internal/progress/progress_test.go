@@ -46,7 +46,7 @@ func TestReaderNeedsAMinimumRate(t *testing.T) {
 					defer client.Close()
 					for range 100 {
 						time.Sleep(time.Second)
-						client.Write(make([]byte, tc.bytesPerSecond)) //nolint:errcheck // the server may have given up
+						client.Write(make([]byte, tc.bytesPerSecond)) // the server may have given up
 					}
 				}()
 				_, err := io.Copy(io.Discard, NewReader(server, server.SetReadDeadline, 10*time.Second))

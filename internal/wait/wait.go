@@ -12,7 +12,7 @@ const Timeout = time.Minute
 
 // Overlap lets eight parallel tests run at once, because they mostly wait. Go's default is one for
 // each processor. Call it in TestMain before the flags are parsed, so that -parallel overrides it.
-func Overlap() { flag.Set("test.parallel", "8") } //nolint:errcheck // TestMain has this flag
+func Overlap() { _ = flag.Set("test.parallel", "8") } // TestMain has this flag
 
 // Until polls until ok returns true.
 func Until(t testing.TB, what string, ok func() bool) {

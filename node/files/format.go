@@ -106,7 +106,7 @@ func (w *writer) footer(f parley.File) error {
 // add stores a copy of a file from another store. r yields its content and then its preview.
 func (s *store) add(f parley.File, r io.Reader) error {
 	w := writer{s: s, path: s.path(f.ID, extCopy), onPart: func(int64) {}}
-	defer os.Remove(w.path)
+	defer func() { _ = os.Remove(w.path) }() // the next start deletes what is left
 	if err := checkHash(f, r, w.write); err != nil {
 		return err
 	}

@@ -78,7 +78,7 @@ func (r *Replicator) Reconcile(ctx context.Context) (needsEntry bool) {
 	r.reconciled, r.nextDue = r.cfg.State.FilesChanged(), time.Now().Add(time.Minute)
 	r.mu.Unlock()
 	for _, id := range r.pending.expire() {
-		os.Remove(r.store.path(id, extPart))
+		_ = os.Remove(r.store.path(id, extPart)) // the next start deletes what is left
 	}
 	needsEntry = r.sweep()
 	r.fetchMissing(ctx)

@@ -203,7 +203,7 @@ func (s *store) remove(id parley.FileID) error {
 func (s *store) removeDamaged(id parley.FileID) {
 	if s.damaged[id] {
 		delete(s.damaged, id)
-		os.Remove(s.path(id, extDamaged))
+		_ = os.Remove(s.path(id, extDamaged)) // the next start finds it again
 	}
 }
 

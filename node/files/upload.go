@@ -138,7 +138,7 @@ func (r *Replicator) finish(id parley.FileID, ok bool, sent []answer[int64], oth
 	}
 	for _, a := range sent {
 		if !ok && a.value > 0 {
-			r.ask(context.Background(), a.from, call{Method: callDrop, File: parley.File{ID: id}}, nil) //nolint:errcheck // they expire anyway
+			_, _ = r.ask(context.Background(), a.from, call{Method: callDrop, File: parley.File{ID: id}}, nil) // they expire anyway
 		}
 	}
 }
@@ -348,8 +348,8 @@ func (r *Replicator) put(c call, body io.Reader) (err error) {
 // drop deletes a failed upload. No message can refer to it, because the client never got its ID.
 func (r *Replicator) drop(id parley.FileID) {
 	if r.pending.forget(id) {
-		os.Remove(r.store.path(id, extPart))
-		r.store.remove(id) //nolint:errcheck // the next start finds it
+		_ = os.Remove(r.store.path(id, extPart)) // the next start deletes what is left
+		_ = r.store.remove(id)                   // the next start finds it
 	}
 }
 

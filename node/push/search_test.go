@@ -491,7 +491,7 @@ func (s *schedule) store(p fsm.NotificationProgress) error {
 // RoundTrip is the push service.
 func (s *schedule) RoundTrip(r *http.Request) (*http.Response, error) {
 	var to taken
-	fmt.Sscanf(strings.ReplaceAll(r.URL.Path, "-", " "), "/%s %d", &to.user, &to.incarnation) //nolint:errcheck // addDevice has made it
+	fmt.Sscanf(strings.ReplaceAll(r.URL.Path, "-", " "), "/%s %d", &to.user, &to.incarnation) // addDevice has made it
 	tag := r.Header.Get("X-Sequence-ID") + strings.TrimPrefix(r.Header.Get("Topic"), "msg")
 	id, _ := parley.ParseMessageID(fmt.Sprintf("%.13s", tag))
 	s.mu.Lock()

@@ -179,7 +179,7 @@ func chosenScenarios(t *testing.T) []scenario {
 // runScenario runs a scenario once. If it fails, the nodes' data and logs are kept, with a report.
 func runScenario(t *testing.T, r scenario, seed uint64) *outcome {
 	if *keepFlag != "" {
-		os.MkdirAll(*keepFlag, 0o755) //nolint:errcheck // then MkdirTemp fails
+		os.MkdirAll(*keepFlag, 0o755) // then MkdirTemp fails
 	}
 	dir, err := os.MkdirTemp(*keepFlag, fmt.Sprintf("parley-matrix-%s-seed-%d-", r.name, seed))
 	if err != nil {

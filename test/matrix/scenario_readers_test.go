@@ -190,7 +190,7 @@ func (r *readers) webClient(ctx context.Context, browser context.Context, user s
 	p := webclient.Open(r.T, browser, r.node.Client)
 	p.Enter(user)
 	go func() {
-		defer chromedp.Cancel(p.Ctx) //nolint:errcheck // the check of the descriptors sees it
+		defer chromedp.Cancel(p.Ctx) // the check of the descriptors sees it
 
 		for shown := 0; ctx.Err() == nil; time.Sleep(50 * time.Millisecond) { // between polls
 			messages := p.Messages()
@@ -213,7 +213,7 @@ func (e *env) startSOCKSProxy(dial func(ctx context.Context, network, addr strin
 		defer nc.Close()
 		in := bufio.NewReader(nc)
 		_, err := in.Discard(3)
-		nc.Write([]byte{5, 0}) //nolint:errcheck // reading fails, too
+		nc.Write([]byte{5, 0}) // reading fails, too
 		head := make([]byte, 5)
 		_, err2 := io.ReadFull(in, head)
 		to := make([]byte, int(head[4])+2) // a name and a port
@@ -230,9 +230,9 @@ func (e *env) startSOCKSProxy(dial func(ctx context.Context, network, addr strin
 			return err
 		}
 		defer up.Close()
-		nc.Write([]byte{5, 0, 0, 1, 0, 0, 0, 0, 0, 0}) //nolint:errcheck // copying fails, too
+		nc.Write([]byte{5, 0, 0, 1, 0, 0, 0, 0, 0, 0}) // copying fails, too
 		go func() {
-			io.Copy(up, in) //nolint:errcheck // one end has closed
+			io.Copy(up, in) // one end has closed
 			up.Close()
 		}()
 		_, err = io.Copy(nc, up)
@@ -244,7 +244,7 @@ func (e *env) startSOCKSProxy(dial func(ctx context.Context, network, addr strin
 			if err != nil {
 				return
 			}
-			go serve(nc) //nolint:errcheck // the browser sees it
+			go serve(nc) // the browser sees it
 		}
 	}()
 	return ln.Addr().String()

@@ -131,8 +131,8 @@ func (p *provider) freeze(t *testing.T) { check(t, p.process.Process.Signal(sysc
 
 // stop kills the provider, so that its port refuses connections. Further calls do nothing.
 func (p *provider) stop() {
-	p.process.Process.Kill() //nolint:errcheck // it may have exited
-	p.process.Wait()         //nolint:errcheck // it was killed
+	p.process.Process.Kill() // it may have exited
+	p.process.Wait()         // it was killed
 }
 
 // object is a JSON object.

@@ -24,14 +24,14 @@ const maxCachedLogins = 4096
 
 func newLoginCache() *loginCache {
 	lc := &loginCache{all: make(map[[sha256.Size]byte]*service)}
-	rand.Read(lc.key[:]) //nolint:errcheck // it never fails
+	rand.Read(lc.key[:])
 	return lc
 }
 
 func (lc *loginCache) sum(c parley.Credentials) (sum [sha256.Size]byte) {
 	m := hmac.New(sha256.New, lc.key[:])
 	for _, s := range []string{c.User, string(c.Password), string(c.Token), c.Address} {
-		fmt.Fprintf(m, "%d %s", len(s), s) //nolint:errcheck // it never fails
+		fmt.Fprintf(m, "%d %s", len(s), s)
 	}
 	return [sha256.Size]byte(m.Sum(nil))
 }

@@ -56,8 +56,8 @@ type hasher struct {
 func newHasher(cfg Config) *hasher {
 	h := &hasher{params: cfg.Params, slots: make(chan struct{}, cfg.Hashes), suspects: fair.NewCPULimiter(1, 8)}
 	salt, key := make([]byte, saltSize), make([]byte, keySize)
-	rand.Read(salt) //nolint:errcheck // it never fails
-	rand.Read(key)  //nolint:errcheck // it never fails
+	rand.Read(salt)
+	rand.Read(key)
 	h.dummy = formatVerifier(h.params, salt, key)
 	return h
 }
@@ -65,7 +65,7 @@ func newHasher(cfg Config) *hasher {
 // hash returns the verifier of a new password.
 func (h *hasher) hash(ctx context.Context, suspect bool, password parley.Secret) (string, error) {
 	salt := make([]byte, saltSize)
-	rand.Read(salt) //nolint:errcheck // it never fails
+	rand.Read(salt)
 	key, err := h.derive(ctx, suspect, h.params, password, salt)
 	if err != nil {
 		return "", err

@@ -36,7 +36,7 @@ func TestPresenceOfOthers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		svc.Get(t.Context(), writes) //nolint:errcheck // the fake may know nobody
+		svc.Get(t.Context(), writes) // the fake may know nobody
 		if told.last.(parley.Presence).Typing != want {
 			t.Errorf("with a %v token, others see that ann writes: %v", scope, !want)
 		}
@@ -49,7 +49,7 @@ func TestAnonymousClientsStartNoSearch(t *testing.T) {
 	fake := parleytest.NewFake()
 	defer fake.Close()
 	told := &queries{Cluster: fake}
-	parley.Do(t.Context(), fake, parley.Request{Command: parley.StoreUser{Name: "ann", Verifier: "hashed"}}) //nolint:errcheck // the refusal shows it
+	parley.Do(t.Context(), fake, parley.Request{Command: parley.StoreUser{Name: "ann", Verifier: "hashed"}}) // the refusal shows it
 	r, err := quick(Config{Cluster: told}).Anonymous("10.0.0.9").Get(t.Context(), parley.Search{By: "ann"})
 	if err != nil || r.Code != parley.CodeUnauthenticated || told.last != nil {
 		t.Errorf("%+v, %v, and the cluster got %v", r, err, told.last)

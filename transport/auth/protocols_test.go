@@ -53,7 +53,7 @@ func (s *stage) serveAnonymous(anonymous func(address string) parley.Service, pr
 	)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
-	wg.Go(func() { transport.New(transport.Config{Protocols: protocols, TrustedProxies: proxies}).Serve(ctx, ln) }) //nolint:errcheck // the listener is ours
+	wg.Go(func() { transport.New(transport.Config{Protocols: protocols, TrustedProxies: proxies}).Serve(ctx, ln) }) // the listener is ours
 	s.t.Cleanup(func() {
 		cancel()
 		wg.Wait()
@@ -414,7 +414,7 @@ func TestClassicTable(t *testing.T) {
 			}
 			nc.SetDeadline(time.Now().Add(time.Minute))
 			ask := func(command, args string) string {
-				nc.Write(wire.AppendClassic(nil, command, args)) //nolint:errcheck // reading fails then
+				nc.Write(wire.AppendClassic(nil, command, args)) // reading fails then
 				for {
 					b := make([]byte, wire.ClassicFrame)
 					if _, err := io.ReadFull(nc, b); err != nil {

@@ -77,7 +77,7 @@ func (t *ticket) sign(key string) parley.Secret {
 
 func signTicket(key string, b []byte) []byte {
 	m := hmac.New(sha256.New, []byte(key))
-	m.Write(b) //nolint:errcheck // it never fails
+	m.Write(b)
 	return m.Sum(nil)
 }
 

@@ -139,7 +139,7 @@ func (r *reader) skipPadding() error {
 		}
 		b, _ := r.br.Peek(r.br.Buffered())
 		n := len(b) - len(bytes.TrimLeft(b, "\x00"))
-		r.br.Discard(n) //nolint:errcheck // it has just been peeked
+		_, _ = r.br.Discard(n) // it has just been peeked
 		r.countPadding(n)
 		if n < len(b) {
 			r.padding = 0
@@ -162,7 +162,7 @@ func (r *reader) take(b []byte, c frameEnd) (wire.Classic, error) {
 		return wire.Classic{}, r.skipGarbage()
 	}
 	frame, err := wire.ParseClassic(b[:c.text])
-	r.br.Discard(c.next) //nolint:errcheck // it has just been peeked
+	_, _ = r.br.Discard(c.next) // it has just been peeked
 	if c.text < c.next {
 		r.padding = wire.ClassicFrame - c.text
 		r.countPadding(c.next - c.text)
@@ -173,19 +173,19 @@ func (r *reader) take(b []byte, c frameEnd) (wire.Classic, error) {
 // skipGarbage skips a frame that is too long. The next frame begins after a NUL, or with the
 // header that the NUL belongs to.
 func (r *reader) skipGarbage() error {
-	r.br.Discard(wire.ClassicHeader) //nolint:errcheck // it is buffered
+	_, _ = r.br.Discard(wire.ClassicHeader) // it is buffered
 	for skipped := 0; skipped < maxGarbage; {
 		b, _ := r.br.Peek(r.br.Buffered())
 		if end := bytes.IndexByte(b, 0); end >= 0 {
-			r.br.Discard(end - commandAtEnd(b[:end])) //nolint:errcheck // it has just been peeked
+			_, _ = r.br.Discard(end - commandAtEnd(b[:end])) // it has just been peeked
 			return errTooLong
 		}
 		n := max(0, len(b)-wire.ClassicHeader) // the rest may be half a header
-		r.br.Discard(n)                        //nolint:errcheck // it has just been peeked
+		_, _ = r.br.Discard(n)                 // it has just been peeked
 		skipped += n
 		r.waiting(waitMore)
 		if _, err := r.br.Peek(len(b) - n + 1); err != nil {
-			r.br.Discard(r.br.Buffered()) //nolint:errcheck // it is buffered
+			_, _ = r.br.Discard(r.br.Buffered()) // it is buffered
 			if !noMoreBytes(err) {
 				return err
 			}

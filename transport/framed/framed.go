@@ -57,7 +57,7 @@ func (g *Gateway) handle(ctx context.Context, nc net.Conn) {
 		return
 	}
 	key := transport.SourceOf(nc.RemoteAddr()).QuotaKey()
-	server.Serve(ctx, nc, in, key) //nolint:errcheck // it logs why the connection has ended
+	_ = server.Serve(ctx, nc, in, key) // it logs why the connection has ended
 }
 
 // answerHello reads the client's hello and answers it. It returns the server for the rest of the
@@ -71,7 +71,7 @@ func (g *Gateway) answerHello(ctx context.Context, nc net.Conn, in *wire.Input) 
 		return nil, err
 	}
 	hello, _ := wire.ParseClassic(frame) // ParseHello refuses a malformed frame
-	in.Discard(len(frame))               //nolint:errcheck // it has just been peeked
+	_, _ = in.Discard(len(frame))        // it has just been peeked
 	server, answer, refusal := g.accept(hello)
 	nc.SetWriteDeadline(time.Now().Add(g.cfg.WriteTimeout))
 	if _, err := nc.Write(answer); err != nil {

@@ -137,7 +137,7 @@ func (c *conn) leaveRoom(name, reason string) {
 	defer r.release()
 	result, err := c.changeRoom(parley.SetRole{Room: r.key, By: c.nick, Role: parley.RoomNobody, Comment: reason})
 	if err == nil && result.LastEvent == 0 { // the room may be deleted, or the user removed or banned
-		c.refresh(r) //nolint:errcheck // then the client stays in the room
+		_ = c.refresh(r) // then the client stays in the room
 	}
 	if (err != nil || result.Code != parley.CodeOK) && c.joinedRoom(name) != nil {
 		c.replyFailure("PART", result, err, name)
@@ -415,7 +415,7 @@ func (c *conn) invite(m *ircmsg.Message) error {
 	if !online { // only IRC clients understand INVITE, so send a direct message
 		notice := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindNotice})
 		send := parley.Send{From: c.nick, To: nick, Body: "You are invited to " + r.name + ".", Attributes: notice}
-		c.submit(send, sentMessage{echoed: true}) //nolint:errcheck // the invitation is valid anyway
+		_, _ = c.submit(send, sentMessage{echoed: true}) // the invitation is valid anyway
 	}
 	if role == parley.RoomInvited { // a repeated invitation changes nothing, so no event tells the user
 		p := &relayedLine{From: c.nick, Command: "INVITE", Params: []string{nick, r.name}}

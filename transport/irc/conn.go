@@ -371,7 +371,7 @@ func (c *conn) sendLines(lines iter.Seq[line]) {
 		if b = l.append(b, capability(c.caps.Load())); len(b) >= softLimit {
 			c.out.add(b)
 			b = nil
-			c.out.wait(c.ctx) //nolint:errcheck // then the connection ends
+			_ = c.out.wait(c.ctx) // then the connection ends
 		}
 	}
 	c.out.add(b)

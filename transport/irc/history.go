@@ -475,7 +475,7 @@ func (c *conn) play(words []string) {
 		}
 		match := compileMatcher(strings.Join(patterns, "|"))
 		names = nil
-		c.eachConversation(func(v parley.Conversation) bool { //nolint:errcheck // then there is less to play
+		_ = c.eachConversation(func(v parley.Conversation) bool { // then there is less to play
 			switch {
 			case !match(v.Name):
 			case v.ActiveTime.After(times[0]):

@@ -309,7 +309,7 @@ func (s *script) call(login, method string, request map[string]string) (answer m
 		s.t.Fatal(r, err)
 	}
 	defer r.Body.Close()
-	json.NewDecoder(r.Body).Decode(&answer) //nolint:errcheck // most answers have no texts
+	json.NewDecoder(r.Body).Decode(&answer) // most answers have no texts
 	return answer
 }
 

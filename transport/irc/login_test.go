@@ -29,7 +29,7 @@ func TestLoginAtANodeWithoutALeaderGetsANoticeWhileItWaits(t *testing.T) {
 		c := newConn(g, server)
 		c.setContext(t.Context())
 		defer c.cancel(nil)
-		go c.logIn(parley.Credentials{User: "ann"}) //nolint:errcheck // it waits until the test ends
+		go c.logIn(parley.Credentials{User: "ann"}) // it waits until the test ends
 
 		client.SetReadDeadline(time.Now().Add(time.Second))
 		got, err := bufio.NewReader(client).ReadString('\n')

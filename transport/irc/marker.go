@@ -179,7 +179,7 @@ func (h *history) storeMarker(t time.Time) {
 	_, others := h.loadMarker()
 	lines := slices.Insert(others[:min(len(others), maxMarkers-1)], 0, fold(h.target)+" "+formatMarker(t)+"\n")
 	set := parley.SetProfile{User: h.c.nick, Item: markersItem, Value: strings.Join(lines, "")}
-	h.c.do(set) //nolint:errcheck // without it, the time of the message is used
+	_, _ = h.c.do(set) // without it, the time of the message is used
 }
 
 func formatMarker(t time.Time) string {

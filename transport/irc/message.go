@@ -52,7 +52,7 @@ func (c *conn) message(m *ircmsg.Message) error {
 	}
 	for _, to := range targets {
 		if l := c.sendTo(m, to, text); l.command != "" {
-			refuse(l) //nolint:errcheck // always nil
+			_ = refuse(l) // always nil
 		}
 	}
 	return nil
@@ -91,7 +91,7 @@ func (c *conn) sendTo(m *ircmsg.Message, to, text string) line {
 		delete(tags, "+draft/react")
 	case m.Command == "TAGMSG", isCTCPRequest(text):
 		if typing, ok := tags["+typing"]; ok { // the web client shows typing, too
-			c.get(parley.Presence{Conversation: to, By: c.nick, Typing: typing == "active"}) //nolint:errcheck // best effort
+			_, _ = c.get(parley.Presence{Conversation: to, By: c.nick, Typing: typing == "active"}) // best effort
 		}
 		return c.relay(m, to, text) // not worth storing
 	case isAction:

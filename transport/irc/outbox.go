@@ -201,7 +201,7 @@ func (o *outbox) notify() {
 
 // close waits until the queue is written, or until ctx ends.
 func (o *outbox) close(ctx context.Context) {
-	o.waitFor(ctx, 1) //nolint:errcheck // then the rest is lost
+	_ = o.waitFor(ctx, 1) // then the rest is lost
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.closed = true

@@ -287,7 +287,7 @@ func (c *conn) ensureJoined(to, from string, old bool) {
 	c.g.mu.RUnlock()
 	switch {
 	case r == nil:
-		c.enter(nil, to, 0) //nolint:errcheck // the next message triggers another attempt
+		_, _ = c.enter(nil, to, 0) // the next message triggers another attempt
 	case !known && !name.IsRoom(from):
 		r.checkSender(c)
 	}

@@ -144,6 +144,6 @@ func (m *mailWatcher) noteActive() {
 		ctx, cancel := context.WithTimeout(c.ctx, c.g.cfg.CommandTimeout)
 		defer cancel()
 		active := parley.Presence{Conversation: c.nick, By: c.nick, Active: true}
-		c.login.Load().svc.Get(ctx, active) //nolint:errcheck // at worst, an urgent message escalates early
+		_, _ = c.login.Load().svc.Get(ctx, active) // at worst, an urgent message escalates early
 	})
 }

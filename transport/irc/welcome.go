@@ -70,8 +70,8 @@ func (c *conn) welcome() error {
 		c.reply(l)
 	}
 	c.replyFeatures()
-	c.lusers(&ircmsg.Message{}) //nolint:errcheck // always nil
-	c.motd(&ircmsg.Message{})   //nolint:errcheck // always nil
+	_ = c.lusers(&ircmsg.Message{}) // always nil
+	_ = c.motd(&ircmsg.Message{})   // always nil
 	if refused := c.refusedNick; refused != "" && fold(refused) != fold(c.nick) {
 		// Many clients fall back to another nick without telling the user why.
 		text := "You are " + c.nick + ", because " + refused + " has a password. To be " + refused +
@@ -88,7 +88,7 @@ func (c *conn) welcome() error {
 			if c.out.wait(c.ctx) != nil {
 				return
 			}
-			c.enter(nil, room.Name, room.ReadUpTo) //nolint:errcheck // the next message in the room triggers another attempt
+			_, _ = c.enter(nil, room.Name, room.ReadUpTo) // the next message in the room triggers another attempt
 		}
 	})
 	return nil

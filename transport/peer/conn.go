@@ -261,7 +261,7 @@ func (n *Network) checkGeneration(node string, generation uint64) error {
 	n.spawn(func() {
 		select {
 		case <-n.serving:
-			n.handler.CheckGeneration(node, generation) //nolint:errcheck // on an error, the handler has stopped the node
+			_ = n.handler.CheckGeneration(node, generation) // on an error, the handler has stopped the node
 		case <-n.ctx.Done():
 		}
 	})

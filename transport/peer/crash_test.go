@@ -293,7 +293,7 @@ func TestFrozenSnapshot(t *testing.T) {
 	sender, content := io.Pipe()
 	defer content.Close()
 	go n1.Transport().InstallSnapshot("id", "n2", &raft.InstallSnapshotRequest{Size: 1 << 30}, &raft.InstallSnapshotResponse{}, sender)
-	go content.Write(make([]byte, 1<<20)) //nolint:errcheck // and then nothing more
+	go content.Write(make([]byte, 1<<20)) // and then nothing more
 	rpc := <-n2.Transport().Consumer()
 	if _, err := io.Copy(io.Discard, rpc.Reader); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("reading a snapshot that stops: %v", err)

@@ -162,7 +162,7 @@ func (p *Peer) CallFiles(ctx context.Context, head []byte, body *io.SectionReade
 		if err != nil {
 			return nil, err
 		}
-		stop := context.AfterFunc(ctx, func() { c.closeRaw() })
+		stop := context.AfterFunc(ctx, func() { _ = c.closeRaw() }) // it may be closed already
 		answer, err := exchange(ctx, c, c.raw.flush, head, body)
 		if stop() && err == nil {
 			p.files.idle <- c
@@ -247,7 +247,7 @@ func (n *Network) serveFiles(c *conn) {
 // serveFileCall waits for one call on c, and answers it.
 func serveFileCall(c net.Conn, handle func(head []byte, body io.Reader) []byte) error {
 	extendDeadline := func() {
-		c.SetDeadline(time.Now().Add(fileTimeout)) //nolint:errcheck // the connection is closed, so its next use fails
+		c.SetDeadline(time.Now().Add(fileTimeout))
 	}
 	extendDeadline()
 	head, err := readFrame(c)
@@ -264,7 +264,7 @@ func serveFileCall(c net.Conn, handle func(head []byte, body io.Reader) []byte) 
 		if time.Since(told) >= stillReceivingEvery {
 			told = time.Now()
 			extendDeadline()
-			c.Write(binary.BigEndian.AppendUint32(nil, stillReceiving)) //nolint:errcheck // writing the answer fails, too
+			_, _ = c.Write(binary.BigEndian.AppendUint32(nil, stillReceiving)) // writing the answer fails, too
 		}
 	}}
 	answer := handle(head, body)

@@ -269,7 +269,7 @@ func (n *Network) closeConns(match func(*conn) bool) {
 	defer n.mu.Unlock()
 	for c := range n.conns {
 		if match(c) {
-			c.closeRaw()
+			_ = c.closeRaw() // it may be closed already
 		}
 	}
 }

@@ -95,7 +95,7 @@ func (g *Gateway) unary(ctx context.Context, in any, _ *grpc.UnaryServerInfo, ha
 		if asOf := FormatAsOf(ctx); asOf != "" {
 			trailer.Set("parley-as-of", asOf)
 		}
-		grpc.SetTrailer(ctx, trailer) // fails only if the call has ended
+		_ = grpc.SetTrailer(ctx, trailer) // fails only if the call has ended
 	}()
 	if err := g.identify(ctx, c); err != nil {
 		return nil, err

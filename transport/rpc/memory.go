@@ -82,7 +82,7 @@ func outOfMemory(err error) error {
 func (c *call) abort() {
 	// Without this, gRPC would tell the client that the call was canceled, which nobody retries.
 	if s, ok := c.stream.(interface{ WriteStatus(*status.Status) error }); ok {
-		s.WriteStatus(status.Convert(c.refused)) //nolint:errcheck // the client has gone
+		_ = s.WriteStatus(status.Convert(c.refused)) // the client has gone
 	}
 	c.cancel(c.refused)
 }

@@ -82,8 +82,8 @@ func isSource(name string) bool { return path.Ext(name) == ".js" || path.Ext(nam
 func compress(content []byte) []byte {
 	var b bytes.Buffer
 	w, _ := gzip.NewWriterLevel(&b, gzip.BestCompression) // the level is valid
-	w.Write(content)                                      //nolint:errcheck // a bytes.Buffer never fails
-	w.Close()                                             //nolint:errcheck // as above
+	_, _ = w.Write(content)                               // a bytes.Buffer never fails
+	w.Close()
 	if b.Len() >= len(content) {
 		return nil
 	}
@@ -142,7 +142,7 @@ func (c webClient) serveFile(w http.ResponseWriter, r *http.Request, name, cache
 		h.Set("Content-Encoding", "gzip")
 	}
 	h.Set("Content-Length", strconv.Itoa(len(content)))
-	w.Write(content) //nolint:errcheck // the client has gone
+	_, _ = w.Write(content) // the client has gone
 }
 
 // acceptsGzip reports whether the header Accept-Encoding lists gzip with a weight other than 0 (RFC 9110, 12.5.3).

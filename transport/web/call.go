@@ -42,7 +42,7 @@ func (g *Gateway) serveCall(w http.ResponseWriter, r *http.Request) {
 		}
 		g.limitWrite(w)
 		w.Header().Set("Content-Type", "application/json")
-		w.Write(b) //nolint:errcheck // the client has gone
+		_, _ = w.Write(b) // the client has gone
 	})
 	if err != nil {
 		setAsOf(ctx, w)
@@ -82,12 +82,12 @@ func (g *Gateway) refuse(w http.ResponseWriter, e callError) {
 		w.Header().Set("Retry-After", "1")
 	}
 	w.WriteHeader(e.status)
-	json.NewEncoder(w).Encode(e) //nolint:errcheck // the client has gone
+	_ = json.NewEncoder(w).Encode(e) // the client has gone
 }
 
 // limitWrite sets the write deadline, so that a client that does not read loses its connection.
 func (g *Gateway) limitWrite(w http.ResponseWriter) {
-	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(g.cfg.WriteTimeout)) //nolint:errcheck // every connection has deadlines
+	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(g.cfg.WriteTimeout))
 }
 
 // withAuthorization adds the values of an Authorization header to ctx, as gRPC metadata.
@@ -115,7 +115,7 @@ func (g *Gateway) reader(w http.ResponseWriter, r *http.Request) rpc.Read {
 // readBody reads the body of a request, until ctx ends.
 func (g *Gateway) readBody(ctx context.Context, w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	control := http.NewResponseController(w)
-	stop := context.AfterFunc(ctx, func() { control.SetReadDeadline(time.Unix(1, 0)) }) //nolint:errcheck // every connection has deadlines
+	stop := context.AfterFunc(ctx, func() { control.SetReadDeadline(time.Unix(1, 0)) })
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, int64(g.cfg.MaxFrame)))
 	if !stop() || errors.Is(err, os.ErrDeadlineExceeded) {
 		return nil, parley.Errorf(parley.CodeOverloaded, "the request did not arrive in time").WithReason(parley.ReasonRequestTooSlow)
@@ -127,7 +127,7 @@ func (g *Gateway) readBody(ctx context.Context, w http.ResponseWriter, r *http.R
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the request: %w", err)
 	}
-	control.SetReadDeadline(time.Time{}) //nolint:errcheck // as above; the call may take longer
+	control.SetReadDeadline(time.Time{}) // the call may take longer
 	return b, nil
 }
 

@@ -20,7 +20,7 @@ func isConfirmation(r *http.Request) bool {
 func (g *Gateway) serveConfirm(w http.ResponseWriter, r *http.Request) {
 	answer := func(text string) {
 		g.limitWrite(w)
-		io.WriteString(w, text+"\n") //nolint:errcheck // the client has gone
+		_, _ = io.WriteString(w, text+"\n") // the client has gone
 	}
 	err := g.cfg.Calls.ConfirmByLink(r.Context(), parley.Secret(r.PathValue("secret")))
 	if err == nil {

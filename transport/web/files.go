@@ -70,7 +70,7 @@ func (g *Gateway) login(r *http.Request, who parley.Credentials) (svc parley.Ser
 	ctx, cancel := context.WithTimeout(r.Context(), g.cfg.RequestTimeout)
 	defer cancel()
 	who.Address = rpc.SourceOf(ctx).QuotaKey()
-	transport.Retry(ctx, func() error { //nolint:errcheck // the last attempt says more than the timeout
+	_ = transport.Retry(ctx, func() error { // the last attempt says more than the timeout
 		svc, id, err = g.cfg.Login(ctx, who)
 		if parley.CodeOf(err) == parley.CodeOverloaded {
 			return nil // a retry would only add to the load
@@ -117,12 +117,12 @@ func (g *Gateway) upload(w http.ResponseWriter, r *http.Request, files parley.Fi
 			result = toError(rpc.StatusOf(err))
 		}
 		g.limitWrite(w)
-		json.NewEncoder(w).Encode(result) //nolint:errcheck // the client has gone
+		_ = json.NewEncoder(w).Encode(result) // the client has gone
 		return nil
 	}
 	if err != nil {
 		if r.Header.Get("Origin") != "" && parley.CodeOf(err).IsAnswer() {
-			io.CopyN(io.Discard, body, maxRefused) //nolint:errcheck // the refusal follows anyway
+			_, _ = io.CopyN(io.Discard, body, maxRefused) // the refusal follows anyway
 		}
 		return err
 	}
@@ -130,7 +130,7 @@ func (g *Gateway) upload(w http.ResponseWriter, r *http.Request, files parley.Fi
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Location", "/files/"+f.ID.String()) // the IRC gateway turns this link into a file
 	w.WriteHeader(http.StatusCreated)
-	json.NewEncoder(w).Encode(f) //nolint:errcheck // the client has gone
+	_ = json.NewEncoder(w).Encode(f) // the client has gone
 	return nil
 }
 

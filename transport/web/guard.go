@@ -20,7 +20,7 @@ func (g *Gateway) guard(next http.Handler) http.Handler {
 		r = withSource(r)
 		g.limitWrite(w)
 		if r.ContentLength != 0 { // also if the handler does not read the body
-			http.NewResponseController(w).SetReadDeadline(time.Now().Add(g.cfg.RequestTimeout)) //nolint:errcheck // every connection has deadlines
+			http.NewResponseController(w).SetReadDeadline(time.Now().Add(g.cfg.RequestTimeout))
 		}
 		h := w.Header()
 		h.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'") // the web client's files override it

@@ -138,7 +138,7 @@ func (s *keptSocket) send(frame []byte) {
 		return
 	}
 	go func() {
-		s.write(frame) //nolint:errcheck // a failed write closes the socket, which ends the watch
+		_ = s.write(frame) // a failed write closes the socket, which ends the watch
 		s.writing.Store(false)
 	}()
 }

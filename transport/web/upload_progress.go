@@ -70,6 +70,6 @@ func (p *uploadProgress) writeNewline() {
 		p.w.Header().Set("X-Accel-Buffering", "no") // or nginx would hold the newlines back
 		p.w.WriteHeader(http.StatusAccepted)
 	}
-	io.WriteString(p.w, "\n")               //nolint:errcheck // the client has gone, which cancels the upload
-	http.NewResponseController(p.w).Flush() //nolint:errcheck // as above
+	_, _ = io.WriteString(p.w, "\n")            // the client has gone, which cancels the upload
+	_ = http.NewResponseController(p.w).Flush() // as above
 }

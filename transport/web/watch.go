@@ -39,7 +39,7 @@ func (g *Gateway) serveWatch(w http.ResponseWriter, r *http.Request) {
 		limited, cancel := context.WithTimeout(ctx, g.cfg.WriteTimeout)
 		defer cancel()
 		if ws.Ping(limited) != nil {
-			ws.CloseNow() //nolint:errcheck // it may be closed already
+			_ = ws.CloseNow() // it may be closed already
 		}
 	})
 	write := func(b []byte) error { return ws.Write(context.Background(), websocket.MessageText, b) } // upgrade sets the deadline
@@ -55,8 +55,8 @@ func (g *Gateway) serveWatch(w http.ResponseWriter, r *http.Request) {
 		Send:        g.sender(write),
 		End: func(err error) {
 			stopKeepAlives()
-			write(endOfWatch(err))                      //nolint:errcheck // the client may have gone
-			ws.Close(websocket.StatusNormalClosure, "") //nolint:errcheck // the client may have gone
+			_ = write(endOfWatch(err))                  // the client may have gone
+			ws.Close(websocket.StatusNormalClosure, "") // the client may have gone
 			stopPings()
 		},
 	})
@@ -163,7 +163,7 @@ func (g *Gateway) serveLines(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	stopEmpty()
-	write(endOfWatch(err)) //nolint:errcheck // the client may have gone
+	_ = write(endOfWatch(err)) // the client may have gone
 }
 
 // sender returns a function that writes a message as JSON. All watches share a cache of encodings.

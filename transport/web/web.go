@@ -112,10 +112,10 @@ func New(cfg Config) *Gateway {
 		ReadHeaderTimeout: cfg.RequestTimeout, IdleTimeout: cfg.IdleTimeout,
 		ConnContext: connContext, ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelError),
 	}
-	g.running.Go(func() { g.server.Serve(g.conns) }) //nolint:errcheck // it ends with the gateway
+	g.running.Go(func() { _ = g.server.Serve(g.conns) }) // it ends with the gateway
 	g.drain = sync.OnceFunc(func() {
 		cfg.Calls.Drain()
-		g.running.Go(func() { g.server.Shutdown(context.Background()) }) //nolint:errcheck // the listener cannot fail
+		g.running.Go(func() { _ = g.server.Shutdown(context.Background()) }) // the listener cannot fail
 	})
 	return g
 }

@@ -65,7 +65,7 @@ func (g *Gateway) serveHook(w http.ResponseWriter, r *http.Request) {
 	if p.warning != "" && !p.post.LikeSlack {
 		answer += "\n" + p.warning + "\n"
 	}
-	io.WriteString(w, answer) //nolint:errcheck // the client has gone
+	_, _ = io.WriteString(w, answer) // the client has gone
 }
 
 // refuseHookGet answers somebody who opens a webhook's URL in a browser. It does not look at the token.
@@ -83,7 +83,7 @@ func (p *postRequest) answer(fields map[string]any) {
 	}
 	p.g.limitWrite(p.w)
 	p.w.Header().Set("Content-Type", "application/json")
-	json.NewEncoder(p.w).Encode(fields) //nolint:errcheck // the client has gone
+	_ = json.NewEncoder(p.w).Encode(fields) // the client has gone
 }
 
 func (p *postRequest) isHook() bool { return strings.HasPrefix(p.r.URL.Path, "/hooks/") }

@@ -241,7 +241,7 @@ func (c *Conn) closeWith(err error) {
 	c.out.mu.Lock()
 	c.setClosed(err)
 	c.out.mu.Unlock()
-	c.nc.Close() //nolint:errcheck // there is no way to handle it
+	c.nc.Close()
 }
 
 // setClosed records why the connection closes. The caller holds out.mu.
@@ -363,7 +363,7 @@ func (c *Conn) run() {
 	}
 	c.setClosed(err)
 	c.out.mu.Unlock()
-	c.nc.Close() //nolint:errcheck // there is no way to handle it
+	c.nc.Close()
 	c.out.mu.Lock()
 	c.out.waitWritten()
 	c.out.mu.Unlock()

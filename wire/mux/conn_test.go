@@ -162,7 +162,7 @@ func TestLostConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		c := NewConn(near, bufio.NewReader(near), ConnConfig{})
-		defer c.Close() //nolint:errcheck // always nil
+		defer c.Close()
 		go readAll(far)
 		var lost []int
 		for i := range 100 {
@@ -184,7 +184,7 @@ func TestLostConnection(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		far.Close() //nolint:errcheck // no
+		far.Close()
 		<-c.Done()
 		if len(lost) != 100 || !slices.IsSorted(lost) {
 			t.Errorf("lost: %v", lost)
@@ -224,7 +224,7 @@ func TestCloseIsNoError(t *testing.T) {
 		c := connect(t, svc, ServerConfig{}, ConnConfig{})
 		o := c.do(send(1, "x"))
 		synctest.Wait()
-		c.Close() //nolint:errcheck // always nil
+		c.Close()
 		if got := <-o; parley.CodeOf(got.err) != parley.CodeInterrupted {
 			t.Errorf("%+v", got)
 		}
@@ -244,9 +244,9 @@ func TestCloseIsNoError(t *testing.T) {
 func TestStuckServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
-		defer far.Close() //nolint:errcheck // no
+		defer far.Close()
 		c := NewConn(near, bufio.NewReader(near), ConnConfig{MaxBuffered: 10_000})
-		defer c.Close() //nolint:errcheck // always nil
+		defer c.Close()
 		overloaded := 0
 		for range 1000 {
 			c.Do(send(1, strings.Repeat("x", 100)), func(_ parley.Result, err error) {
@@ -277,10 +277,10 @@ func TestStuckServer(t *testing.T) {
 func TestSilentServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
-		defer far.Close() //nolint:errcheck // no
+		defer far.Close()
 		go readAll(far)
 		c := NewConn(near, bufio.NewReader(near), ConnConfig{})
-		defer c.Close() //nolint:errcheck // always nil
+		defer c.Close()
 		start := time.Now()
 		<-c.Done()
 		if took := time.Since(start); took != 90*time.Second {
@@ -293,16 +293,16 @@ func TestSilentServer(t *testing.T) {
 func TestSlowNetwork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
-		defer far.Close() //nolint:errcheck // no
+		defer far.Close()
 		go readAll(far)
 		c := NewConn(near, bufio.NewReader(near), ConnConfig{IdleTimeout: 5 * time.Second})
-		defer c.Close() //nolint:errcheck // always nil
+		defer c.Close()
 		want := strings.Repeat("x", 100_000)
 		go func() {
 			b := wire.AppendResult(nil, 1, &parley.Result{Detail: want})
 			for part := range slices.Chunk(b, 10_000) {
 				time.Sleep(4 * time.Second)
-				far.Write(part) //nolint:errcheck // the client says so
+				far.Write(part) // the client says so
 			}
 		}()
 		if r, err := c.Get(t.Context(), parley.Status{}); err != nil || r.Detail != want {
@@ -323,7 +323,7 @@ func TestSlowLogin(t *testing.T) {
 		hole := &hole{Conn: near}
 		serving(t, far, &fake{}, ServerConfig{Login: login})
 		c := NewConn(hole, bufio.NewReader(near), ConnConfig{PingEvery: 2 * time.Second, IdleTimeout: 5 * time.Second})
-		defer c.Close() //nolint:errcheck // always nil
+		defer c.Close()
 		if r, err := c.Login(t.Context(), parley.Credentials{User: "ann"}); err != nil || r.Code != parley.CodeOK {
 			t.Fatalf("%v, %v", r, err)
 		}
@@ -414,11 +414,11 @@ func TestBrokenProtocolClosesConnection(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				near, far := net.Pipe()
-				defer far.Close() //nolint:errcheck // no
+				defer far.Close()
 				go readAll(far)
 				c := NewConn(near, bufio.NewReader(near), ConnConfig{})
-				defer c.Close()                           //nolint:errcheck // always nil
-				go c.Call(context.Background(), "x", nil) //nolint:errcheck // not what is tested
+				defer c.Close()
+				go c.Call(context.Background(), "x", nil) // not what is tested
 				synctest.Wait()
 				called := 0
 				c.Do(send(1, "x"), func(parley.Result, error) { called++ })
@@ -430,7 +430,7 @@ func TestBrokenProtocolClosesConnection(t *testing.T) {
 				for i := range frames {
 					b, _ = wire.AppendFrame(b, &frames[i])
 				}
-				far.Write(b) //nolint:errcheck // the client may close before it has read it all
+				far.Write(b) // the client may close before it has read it all
 				<-c.Done()
 				synctest.Wait()
 				if called != 1 {

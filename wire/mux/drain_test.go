@@ -117,12 +117,12 @@ func TestHalfClosed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer ln.Close() //nolint:errcheck // no
+	defer ln.Close()
 	nc, err := net.Dial("tcp", ln.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer nc.Close() //nolint:errcheck // no
+	defer nc.Close()
 	far, err := ln.Accept()
 	if err != nil {
 		t.Fatal(err)
@@ -139,7 +139,7 @@ func TestHalfClosed(t *testing.T) {
 	if _, err := nc.Write(b); err != nil {
 		t.Fatal(err)
 	}
-	nc.(*net.TCPConn).CloseWrite() //nolint:errcheck // seen below
+	nc.(*net.TCPConn).CloseWrite() // seen below
 	r := wire.NewFrameReader(bufio.NewReader(nc), 0)
 	seen := map[uint64]bool{}
 	for {
@@ -167,12 +167,12 @@ func TestLastFrameArrives(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer ln.Close() //nolint:errcheck // no
+	defer ln.Close()
 	nc, err := net.Dial("tcp", ln.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer nc.Close() //nolint:errcheck // no
+	defer nc.Close()
 	far, err := ln.Accept()
 	if err != nil {
 		t.Fatal(err)
@@ -188,7 +188,7 @@ func TestLastFrameArrives(t *testing.T) {
 	if n, err := nc.Read(make([]byte, 1)); n != 0 || err != io.EOF {
 		t.Errorf("after it: %d bytes, %v, want a clean end", n, err)
 	}
-	nc.Close() //nolint:errcheck // no
+	nc.Close()
 	if err := <-serve; !errors.Is(err, &parley.Error{Code: parley.CodeBadRequest}) {
 		t.Errorf("Serve: %v", err)
 	}
@@ -198,7 +198,7 @@ func TestLastFrameArrives(t *testing.T) {
 // keep the deadline of the drain.
 func TestDrainKeepsItsDeadline(t *testing.T) {
 	near, far := net.Pipe()
-	defer near.Close() //nolint:errcheck // no
+	defer near.Close()
 	s := &serverConn{Server: NewServer(ServerConfig{IdleTimeout: time.Hour}), nc: far}
 	s.out.init(far, time.Second, nil)
 	s.drain()

@@ -43,7 +43,7 @@ func TestIdleGoroutines(t *testing.T) {
 		eventually(t, "only those that read and one more", func() bool { return runtime.NumGoroutine() <= before+2*n+1 })
 	}
 	for _, c := range conns {
-		c.Close() //nolint:errcheck // always nil
+		c.Close()
 		<-c.serve
 	}
 }
@@ -101,7 +101,7 @@ func TestAllConnectionsGetRedirects(t *testing.T) {
 				leaders[i] = node
 			}})
 			if i%2 == 0 { // the other half stays to the end
-				c.Close() //nolint:errcheck // always nil
+				c.Close()
 				<-c.serve
 				return
 			}
@@ -163,6 +163,6 @@ func overTCPTo(t testing.TB, s *Server, cc ConnConfig) ends {
 	serve := make(chan error, 1)
 	go func() { serve <- s.Serve(ctx, far, reader(far), "") }()
 	c := NewConn(near, reader(near), cc)
-	t.Cleanup(func() { c.Close() }) //nolint:errcheck // always nil
+	t.Cleanup(func() { c.Close() })
 	return ends{c, stop, serve}
 }

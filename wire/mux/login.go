@@ -64,7 +64,7 @@ func (c *Conn) expectHashing() (end func()) {
 		c.out.mu.Lock()
 		c.hashing += n
 		c.out.mu.Unlock()
-		c.renewDeadline() //nolint:errcheck // reading fails all the same
+		_ = c.renewDeadline() // reading fails all the same
 	}
 	add(1)
 	return func() { add(-1) }

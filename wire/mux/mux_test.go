@@ -110,7 +110,7 @@ func connect(t testing.TB, svc parley.Service, sc ServerConfig, cc ConnConfig) e
 	near, far := net.Pipe()
 	stop, serve := serving(t, far, svc, sc)
 	c := NewConn(near, bufio.NewReader(near), cc)
-	t.Cleanup(func() { c.Close() }) //nolint:errcheck // always nil
+	t.Cleanup(func() { c.Close() })
 	return ends{c, stop, serve}
 }
 
@@ -129,7 +129,7 @@ func serving(t testing.TB, nc net.Conn, svc parley.Service, cfg ServerConfig) (c
 		serve <- Serve(ctx, nc, reader(nc), cfg)
 	}()
 	t.Cleanup(func() {
-		nc.Close() //nolint:errcheck // perhaps once more
+		nc.Close()
 		<-ended
 		stop()
 	})
@@ -146,7 +146,7 @@ type raw struct {
 func connectRaw(t testing.TB, svc parley.Service, cfg ServerConfig) (*raw, <-chan error) {
 	near, far := net.Pipe()
 	_, serve := serving(t, far, svc, cfg)
-	t.Cleanup(func() { near.Close() }) //nolint:errcheck // perhaps once more
+	t.Cleanup(func() { near.Close() })
 	return &raw{t, near, wire.NewFrameReader(bufio.NewReader(near), 0)}, serve
 }
 

@@ -108,7 +108,7 @@ func (o *outbox) run() {
 		o.mu.Lock()
 		if err != nil {
 			o.close(err)
-			o.nc.Close() //nolint:errcheck // writing has failed already
+			o.nc.Close()
 		}
 		o.advance(len(b))
 		if o.blocked {

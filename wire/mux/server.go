@@ -210,7 +210,7 @@ func (s *serverConn) drain() {
 	s.out.mu.Lock()
 	defer s.out.mu.Unlock()
 	s.draining = true
-	s.nc.SetReadDeadline(time.Unix(1, 0)) //nolint:errcheck // reading fails all the same
+	s.nc.SetReadDeadline(time.Unix(1, 0))
 	s.out.changed.Broadcast()
 }
 

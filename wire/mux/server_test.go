@@ -127,7 +127,7 @@ func TestQueriesReserveSpace(t *testing.T) {
 		}
 		wait = make(chan struct{})
 		for range 20 {
-			wg.Go(func() { c.Get(context.Background(), parley.Inbox{Limit: -1}) }) //nolint:errcheck // not what is tested
+			wg.Go(func() { c.Get(context.Background(), parley.Inbox{Limit: -1}) }) // not what is tested
 		}
 		synctest.Wait()
 		if small.Load() != 20 {
@@ -164,7 +164,7 @@ func TestGarbage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r, serve := connectRaw(t, &fake{}, ServerConfig{})
-				go r.nc.Write(c.bytes) //nolint:errcheck // the server may close before it has read it all
+				go r.nc.Write(c.bytes) // the server may close before it has read it all
 				f := r.expect(wire.KindError, 0)
 				if f.Err.Code != parley.CodeBadRequest || !strings.Contains(f.Err.Detail, c.says) {
 					t.Errorf("%v, want %q", f.Err, c.says)
@@ -195,7 +195,7 @@ func TestSlowBytes(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r, serve := connectRaw(t, &fake{}, ServerConfig{})
 				begun := time.Now()
-				go io.Copy(io.Discard, r.nc) //nolint:errcheck // no
+				go io.Copy(io.Discard, r.nc)
 				var trickle sync.WaitGroup
 				defer trickle.Wait()
 				trickle.Go(func() {
@@ -222,7 +222,7 @@ func TestSlowBytes(t *testing.T) {
 func TestUnknownRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, _ := connectRaw(t, &fake{}, ServerConfig{})
-		go r.nc.Write([]byte{0, 0, 0, 3, 99, 7, 1, 0, 0, 0, 3, byte(wire.KindGet), 8, 99}) //nolint:errcheck // no
+		go r.nc.Write([]byte{0, 0, 0, 3, 99, 7, 1, 0, 0, 0, 3, byte(wire.KindGet), 8, 99})
 		for _, id := range []uint64{7, 8} {
 			if f := r.expect(wire.KindError, id); f.Err.Code != parley.CodeUnsupported {
 				t.Errorf("%v", f.Err)

@@ -24,7 +24,7 @@ func overTCP(t testing.TB, svc parley.Service, sc ServerConfig, cc ConnConfig) e
 	near, far := loopback(t)
 	stop, serve := serving(t, far, svc, sc)
 	c := NewConn(near, reader(near), cc)
-	t.Cleanup(func() { c.Close() }) //nolint:errcheck // always nil
+	t.Cleanup(func() { c.Close() })
 	return ends{c, stop, serve}
 }
 
@@ -35,7 +35,7 @@ func loopback(t testing.TB) (near, far net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer ln.Close() //nolint:errcheck // no
+	defer ln.Close()
 	if near, err = net.Dial("tcp", ln.Addr().String()); err != nil {
 		t.Fatal(err)
 	}
@@ -98,8 +98,8 @@ func TestEverythingAtOnce(t *testing.T) {
 			})
 			wg.Go(func() {
 				for ctx.Err() == nil {
-					c.Get(ctx, parley.Users{})        //nolint:errcheck // may fail by now
-					c.Call(ctx, "echo", []byte("12")) //nolint:errcheck // may fail by now
+					c.Get(ctx, parley.Users{})        // may fail by now
+					c.Call(ctx, "echo", []byte("12")) // may fail by now
 				}
 			})
 			wg.Go(func() {
@@ -126,11 +126,11 @@ func TestEverythingAtOnce(t *testing.T) {
 		case 1:
 			c.closeWith(errors.New("enough"))
 		case 2:
-			c.Close() //nolint:errcheck // always nil
+			c.Close()
 		}
 		wg.Wait()
 		cancel()
-		c.Close() //nolint:errcheck // always nil
+		c.Close()
 		if begun.Load() != ended.Load() || begun.Load() == 0 {
 			t.Errorf("%d commands, %d callbacks", begun.Load(), ended.Load())
 		}

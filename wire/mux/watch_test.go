@@ -270,7 +270,7 @@ func TestClientsThatDoNotReadDelayNobody(t *testing.T) {
 			ended := make(chan struct{})
 			go func() {
 				defer close(ended)
-				s.Serve(context.Background(), far, bufio.NewReader(far), "") //nolint:errcheck // the client closes it
+				s.Serve(context.Background(), far, bufio.NewReader(far), "") // the client closes it
 			}()
 			t.Cleanup(func() { near.Close(); <-ended })
 			r := &raw{t, near, wire.NewFrameReader(bufio.NewReader(near), 0)}

@@ -16,7 +16,7 @@ func WriteFileAtomic(path string, write func(io.Writer) error) error {
 	if err != nil {
 		return err
 	}
-	defer os.Remove(temp.Name()) // a no-op after a successful rename
+	defer func() { _ = os.Remove(temp.Name()) }() // a no-op after a successful rename
 	if err := errors.Join(write(temp), temp.Sync(), temp.Close()); err != nil {
 		return err
 	}

@@ -139,7 +139,7 @@ func (a *adminServer) close(ctx context.Context) {
 	}
 	a.serving.Wait()
 	if a.socket != "" {
-		os.Remove(a.socket) //nolint:errcheck // the next start replaces it
+		_ = os.Remove(a.socket) // the next start replaces it
 	}
 }
 

@@ -30,7 +30,7 @@ func (v *server) killFunc() func() {
 	}
 	return func() {
 		v.log.Warn("killed from the web client")
-		syscall.Kill(os.Getpid(), syscall.SIGKILL) //nolint:errcheck // a process may always signal itself
+		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL) // a process may always signal itself
 	}
 }
 

@@ -432,7 +432,7 @@ func (t *Transport) refuseMessage(rpc raft.RPC, err error) {
 
 func discard(rpc raft.RPC) {
 	if rpc.Reader != nil {
-		io.Copy(io.Discard, rpc.Reader) // otherwise the rest of the snapshot would be read as messages
+		_, _ = io.Copy(io.Discard, rpc.Reader) // otherwise the rest of the snapshot would be read as messages
 	}
 }
 

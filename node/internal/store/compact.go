@@ -109,7 +109,7 @@ func (s *Store) rewrite(step func() error) error {
 	if err := removeUnfinished(s.path); err != nil {
 		return err
 	}
-	defer os.Remove(s.path + newSuffix) // unless it has been renamed
+	defer func() { _ = os.Remove(s.path + newSuffix) }() // unless it has been renamed
 	spare, err := openBolt(s.path + newSuffix)
 	if err != nil {
 		return err

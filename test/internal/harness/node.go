@@ -60,7 +60,7 @@ func runNode(args []string) int {
 	f.IntVar(&n.InFlight, "entries-in-flight", 0, "")
 	f.Uint64Var(&n.Limits.SessionBytes, "session-bytes", n.Limits.SessionBytes, "")
 	f.Uint64Var(&n.Limits.DMHistory, "dm-history", n.Limits.DMHistory, "")
-	f.Parse(args) //nolint:errcheck // it exits
+	f.Parse(args) // it exits
 	s.ClientListen = n.ClientAddr
 
 	// The admin socket serves this. heap?gc=1 collects garbage, too, but then builds a profile of some MB,

@@ -91,7 +91,7 @@ var controls = []string{"button", "checkbox", "combobox", "DisclosureTriangle", 
 
 func axString(v *accessibility.Value) (s string) {
 	if v != nil {
-		json.Unmarshal(v.Value, &s) //nolint:errcheck // names and roles are texts
+		json.Unmarshal(v.Value, &s) // names and roles are texts
 	}
 	return s
 }

@@ -102,7 +102,7 @@ func (p *Provider) Intercept(path string, handler http.HandlerFunc) {
 
 // Silent is a handler for [Provider.Intercept] that never answers.
 func Silent(_ http.ResponseWriter, r *http.Request) {
-	r.ParseForm() //nolint:errcheck // only after the body does the server notice that the client has gone
+	r.ParseForm() // only after the body does the server notice that the client has gone
 	<-r.Context().Done()
 }
 
@@ -212,5 +212,5 @@ func encode(b []byte) string { return base64.RawURLEncoding.EncodeToString(b) }
 func WriteJSON(w http.ResponseWriter, status int, body Claims) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	json.NewEncoder(w).Encode(body) //nolint:errcheck // the client may have gone
+	json.NewEncoder(w).Encode(body) // the client may have gone
 }

@@ -136,7 +136,7 @@ func TestRemovalSurvivesALossOfPower(t *testing.T) {
 		defer cancel()
 		c.PowerLossAfter(rand.New(rand.NewPCG(1, 1)), []string{"n1"}, func() {
 			trap := c.net.setTrap(storesList, func(string) { cutPower() })
-			go n1.Remove(ctx, "n3") //nolint:errcheck // it gets no answer
+			go n1.Remove(ctx, "n3") // it gets no answer
 			if trap.await(changesWithin) == "" {
 				t.Error("nobody has stored the removal")
 			}

@@ -21,7 +21,7 @@ type Files struct {
 // Send uploads random bytes, and sends a message with them.
 func (c *Files) Send(ctx context.Context, s *parley.Session, m parley.Send, size int, upload func([]byte) (parley.File, error)) error {
 	content := make([]byte, size)
-	rand.NewChaCha8(sha256.Sum256(fmt.Append(nil, rand.Uint64()))).Read(content) //nolint:errcheck // never fails
+	_, _ = rand.NewChaCha8(sha256.Sum256(fmt.Append(nil, rand.Uint64()))).Read(content) // never fails
 	f, err := upload(content)
 	if err != nil {
 		return err

@@ -154,7 +154,7 @@ func (j Job) add(b backup, on base) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	defer os.Remove(part) // a no-op after the rename
+	defer func() { _ = os.Remove(part) }() // a no-op after the rename
 	defer out.Close()
 	// Reading all files of messages can take minutes, so an incremental backup reads only the changed ones.
 	if err := j.scrubFiles(on.written); err != nil {
