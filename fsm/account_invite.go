@@ -16,7 +16,7 @@ const maxLinksOfAdministrator = 100
 // maxInviteUses is how many users an administrator's invitation can create.
 const maxInviteUses = 1000
 
-// links holds the invitations and the reset links. Each is also a record in bucketRecords. A link's
+// links holds the invitations and the reset links. Each is also a record in checkpoint.Records. A link's
 // creator is root or an enabled administrator, because dropLinksOf runs when that ends.
 type links struct {
 	invitations map[parley.TokenID]invite
@@ -41,7 +41,7 @@ type invite struct {
 	Administrator bool   // its user becomes an administrator
 }
 
-// inviteKey returns the key in bucketRecords of an invitation.
+// inviteKey returns the key in checkpoint.Records of an invitation.
 func inviteKey(id parley.TokenID) string {
 	return string(binary.BigEndian.AppendUint64([]byte(prefixInvite), uint64(id)))
 }

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 	"github.com/parley-chat/parley/fsm/internal/match"
 	"github.com/parley-chat/parley/internal/name"
 )
@@ -54,7 +55,7 @@ func (f *FSM) list(q parley.Users, parse func(string) (name.Name, error), rooms 
 		if len(l.changes) > manyNames {
 			f.requestCheckpoint()
 		}
-		return l.read(tx.Bucket(bucketMailboxes.name).Cursor())
+		return l.read(checkpoint.Mailboxes.Cursor(tx))
 	})
 }
 
@@ -131,13 +132,13 @@ func (l *listing) read(stored *bbolt.Cursor) (parley.Result, error) {
 		if k == nil {
 			break
 		}
-		payload, err := bucketMailboxes.open(k, v)
+		payload, err := checkpoint.Mailboxes.Open(k, v)
 		if err != nil {
 			return parley.Result{}, err
 		}
 		_, displayName, ok := readMailbox(string(k), payload)
 		if !ok {
-			return parley.Result{}, bucketMailboxes.malformed(k)
+			return parley.Result{}, checkpoint.Mailboxes.Malformed(k)
 		}
 		l.add(displayName)
 		k, v = stored.Next()

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 )
 
 const (
@@ -37,7 +38,7 @@ type login struct {
 
 func (l *login) hasPassword() bool { return l.verifier != "" && l.verifier != parley.NoPassword }
 
-// loginKey returns the key in bucketRecords of a user's or a room's login.
+// loginKey returns the key in checkpoint.Records of a user's or a room's login.
 func loginKey(name string) string { return prefixLogin + name }
 
 func (l *login) append(dst []byte) []byte {
@@ -130,7 +131,7 @@ func (st *state) login(name string) *login {
 	key := loginKey(name)
 	if payload := st.record(key); payload != "" {
 		if l, ok = readLogin(payload); !ok && st.err == nil {
-			st.err = bucketRecords.malformed([]byte(key))
+			st.err = checkpoint.Records.Malformed([]byte(key))
 		}
 	}
 	st.cacheLogin(name, l)
@@ -302,7 +303,7 @@ func (f *FSM) Account(name string) (a parley.Account, err error) {
 func fillAccount(a *parley.Account, payload string) error {
 	l, ok := readLogin(payload)
 	if !ok {
-		return bucketRecords.malformed([]byte(loginKey(a.Key)))
+		return checkpoint.Records.Malformed([]byte(loginKey(a.Key)))
 	}
 	a.Verifier = l.verifier
 	a.Changed = l.passwordChanged

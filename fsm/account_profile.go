@@ -9,7 +9,7 @@ import (
 )
 
 // profiles holds each user's profile: key-value items in which clients keep settings and devices.
-// Each item is a separate record in bucketRecords, so changing one does not rewrite the profile.
+// Each item is a separate record in checkpoint.Records, so changing one does not rewrite the profile.
 type profiles struct {
 	of      map[string]profile // keyed by folded user name
 	devices map[string]int     // number of devices of each user who has any

@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 	"github.com/parley-chat/parley/internal/codec"
 )
 
@@ -113,12 +114,12 @@ func (s *credentialSearch) hasToken(t token) bool { return s.includes(t.created)
 
 // readLogins searches the current login of each user and room.
 func (s *credentialSearch) readLogins(tx *bbolt.Tx) error {
-	cursor, prefix := tx.Bucket(bucketRecords.name).Cursor(), []byte(prefixLogin)
+	cursor, prefix := checkpoint.Records.Cursor(tx), []byte(prefixLogin)
 	for key, value := cursor.Seek(prefix); bytes.HasPrefix(key, prefix); key, value = cursor.Next() {
 		if _, outdated := s.changed[string(key)]; outdated {
 			continue
 		}
-		payload, err := bucketRecords.open(key, value)
+		payload, err := checkpoint.Records.Open(key, value)
 		if err != nil {
 			return err
 		}
@@ -141,7 +142,7 @@ func (s *credentialSearch) addLogin(key, payload string) error {
 	}
 	l, ok := readLogin(payload)
 	if !ok {
-		return bucketRecords.malformed([]byte(key))
+		return checkpoint.Records.Malformed([]byte(key))
 	}
 	name := strings.TrimPrefix(key, prefixLogin)
 	found := s.found[name]

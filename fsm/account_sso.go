@@ -14,7 +14,7 @@ import (
 )
 
 // sso is the state of single sign-on; see ADR 128. The settings and each identity are also records in
-// bucketRecords. A user has at most one identity, so the limit of users bounds them.
+// checkpoint.Records. A user has at most one identity, so the limit of users bounds them.
 type sso struct {
 	settings   parley.SSOSettings
 	identities map[string]ssoIdentity // by the folded name of the user

@@ -17,7 +17,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/disk"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 )
 
 // A backup contains the records of a checkpoint, cut into content-addressed chunks. See ADR 90.
@@ -115,7 +115,7 @@ func (f *FSM) Backup(w io.Writer, since BackupSummary, attached *[]parley.File) 
 
 func writeBackup(out io.Writer, path string, tx *bbolt.Tx, since BackupSummary, attached *[]parley.File) error {
 	meta := newVerifier()
-	err := tx.Bucket(bucketMeta.name).ForEach(func(k, v []byte) error { return meta.value(bucketMeta, k, v) })
+	err := checkpoint.Meta.ForEach(tx, func(k, payload []byte) error { return meta.load(checkpoint.Meta, k, payload) })
 	if err != nil {
 		return err
 	}
@@ -133,17 +133,12 @@ func writeBackup(out io.Writer, path string, tx *bbolt.Tx, since BackupSummary, 
 		BaseTime: since.Head.Time,
 	})
 	files := make(fileSet)
-	err = walkTx(path, tx, func(b bucket, key, value []byte) error {
-		payload, err := b.open(key, value)
-		if err != nil {
-			return err
-		}
+	err = checkpoint.WalkTx(path, tx, func(b *checkpoint.Bucket, key, payload []byte) error {
 		kept, err := applyBackupRule(b, key, payload)
 		if err != nil || kept == nil {
 			return err
 		}
-		value = b.seal(key, append(make([]byte, checksumLen), kept...))
-		return cmp.Or(files.add(b, key, value), w.add(b, key, value))
+		return cmp.Or(files.add(b, key, kept), w.add(b, key, kept))
 	})
 	if err != nil {
 		return err
@@ -161,41 +156,27 @@ func writeBackup(out io.Writer, path string, tx *bbolt.Tx, since BackupSummary, 
 }
 
 // applyBackupRule returns the payload that a backup gets for a record, or nil if it gets none.
-func applyBackupRule(b bucket, key, payload []byte) ([]byte, error) {
+func applyBackupRule(b *checkpoint.Bucket, key, payload []byte) ([]byte, error) {
 	t, err := findRecordType(b, key)
 	if err != nil {
 		return nil, err
 	}
 	kept, ok := t.backup(payload)
 	if !ok {
-		return nil, b.malformed(key)
+		return nil, b.Malformed(key)
 	}
 	return kept, nil
-}
-
-// walkTx calls visit with every record of the checkpoint as of a transaction. It reads the file
-// at path directly, because the kernel does no readahead for bbolt's memory map.
-func walkTx(path string, tx *bbolt.Tx, visit recordVisitor) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	file, err := disk.ReadBoltTx(f, tx)
-	if err != nil {
-		return err
-	}
-	return walkFile(file, visit)
 }
 
 // chunkWriter groups records into the chunks of a backup. It omits the data of chunks that the
 // base of an incremental backup already lists.
 type chunkWriter struct {
 	out    *bufio.Writer
-	known  map[chunkID]bool // chunks that the base backup lists
-	bucket bucket           // bucket of the records in the current chunk
-	chunk  []byte           // data of the current chunk
-	err    error            // result of the last write; bufio.Writer repeats its first error
+	known  map[chunkID]bool   // chunks that the base backup lists
+	bucket *checkpoint.Bucket // bucket of the records in the current chunk
+	chunk  []byte             // data of the current chunk
+	value  []byte             // reused buffer for a record with its checksum
+	err    error              // result of the last write; bufio.Writer repeats its first error
 }
 
 // Chunk sizes in bytes.
@@ -208,19 +189,17 @@ const (
 // add appends a record to the current chunk. Chunking is content-defined: the hash of the record's
 // key decides whether the chunk ends after it. So adding or deleting a record does not shift all
 // later chunks, which keeps incremental backups small.
-func (w *chunkWriter) add(b bucket, key, value []byte) error {
-	if _, err := b.open(key, value); err != nil {
-		return err
-	}
-	if !bytes.Equal(b.name, w.bucket.name) {
+func (w *chunkWriter) add(b *checkpoint.Bucket, key, payload []byte) error {
+	w.value = b.Seal(w.value[:0], key, payload)
+	if b != w.bucket {
 		w.endChunk()
 	}
 	w.bucket = b
 	if len(w.chunk) == 0 {
-		w.chunk = appendString(w.chunk, b.name)
+		w.chunk = appendString(w.chunk, b.String())
 	}
-	w.chunk = appendString(appendString(w.chunk, key), value)
-	isBoundary := int(b.sum(key, nil)%usualChunk) < len(key)+len(value)
+	w.chunk = appendString(appendString(w.chunk, key), w.value)
+	isBoundary := int(b.Checksum(key, nil)%usualChunk) < len(key)+len(w.value)
 	if n := len(w.chunk); n >= maxChunk || n >= minChunk && isBoundary {
 		w.endChunk()
 	}

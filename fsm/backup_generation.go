@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 	"github.com/parley-chat/parley/internal/disk"
 )
 
@@ -128,18 +129,14 @@ func (st *state) allKeys() []string {
 func (st *state) revokeTokens() error {
 	revoked := make(map[string]*login)
 	err := st.readCheckpoint(func(tx *bbolt.Tx) error {
-		return tx.Bucket(bucketRecords.name).ForEach(func(k, v []byte) error {
+		return checkpoint.Records.ForEach(tx, func(k, payload []byte) error {
 			name, ok := strings.CutPrefix(string(k), loginKey(""))
 			if !ok {
 				return nil
 			}
-			payload, err := bucketRecords.open(k, v)
-			if err != nil {
-				return err
-			}
 			l, ok := readLogin(string(payload))
 			if !ok {
-				return bucketRecords.malformed(k)
+				return checkpoint.Records.Malformed(k)
 			}
 			if len(l.tokens) > 0 {
 				for _, t := range l.tokens {

@@ -11,9 +11,8 @@ import (
 	"slices"
 	"time"
 
-	"go.etcd.io/bbolt"
-
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 )
 
 // BackupSet lists the files of one full backup and of incremental backups that build on it, in any
@@ -21,8 +20,8 @@ import (
 type BackupSet []string
 
 // walk verifies the backup files, and then calls visit with each record of the newest state, in
-// the same order as walkFile. It returns the summary of the newest backup.
-func (c BackupSet) walk(visit recordVisitor) (newest BackupSummary, err error) {
+// the same order as [checkpoint.Walk]. It returns the summary of the newest backup.
+func (c BackupSet) walk(visit checkpoint.Visitor) (newest BackupSummary, err error) {
 	var heads []backupHeader
 	sums := make(map[backupSum]bool)
 	chunks := make(map[chunkID]*io.SectionReader)
@@ -99,20 +98,24 @@ func (c BackupSet) checkBases(heads []backupHeader, sums map[backupSum]bool) err
 }
 
 // walkChunk calls visit with each record in a chunk of a backup.
-func walkChunk(chunk *io.SectionReader, visit recordVisitor) error {
+func walkChunk(chunk *io.SectionReader, visit checkpoint.Visitor) error {
 	data := make([]byte, chunk.Size())
 	if _, err := chunk.ReadAt(data, 0); err != nil {
 		return err
 	}
 	r := reader{s: string(data)}
 	name := r.string(len(data))
-	i := slices.IndexFunc(buckets, func(b bucket) bool { return string(b.name) == name })
+	i := slices.IndexFunc(checkpoint.Buckets, func(b *checkpoint.Bucket) bool { return b.String() == name })
 	for !r.done() {
 		key, value := r.string(len(data)), r.string(len(data))
 		if r.bad || i < 0 {
 			return damaged("a chunk of bucket %.20q is malformed", name)
 		}
-		if err := visit(buckets[i], []byte(key), []byte(value)); err != nil {
+		payload, err := checkpoint.Buckets[i].Open([]byte(key), []byte(value))
+		if err != nil {
+			return err
+		}
+		if err := visit(checkpoint.Buckets[i], []byte(key), payload); err != nil {
 			return err
 		}
 	}
@@ -122,7 +125,7 @@ func walkChunk(chunk *io.SectionReader, visit recordVisitor) error {
 // Check verifies the checksums of the backup files, and that together they have the whole state. It
 // returns the summary of the newest one. It is much cheaper than Verify, because it loads no records.
 func (c BackupSet) Check() (BackupSummary, error) {
-	return c.walk(func(bucket, []byte, []byte) error { return nil })
+	return c.walk(func(*checkpoint.Bucket, []byte, []byte) error { return nil })
 }
 
 // FindBackupSet returns the backup in path and all that it is based on, the full one first. It looks
@@ -216,11 +219,11 @@ func (i BackupInfo) Has(name string) bool {
 func (c BackupSet) Verify(found func(parley.Message)) (BackupInfo, error) {
 	v := newVerifier()
 	var last parley.MessageID
-	_, err := c.walk(func(b bucket, key, value []byte) error {
-		if err := v.value(b, key, value); err != nil || string(b.name) != string(bucketMail.name) {
+	_, err := c.walk(func(b *checkpoint.Bucket, key, payload []byte) error {
+		if err := v.load(b, key, payload); err != nil || b != checkpoint.Mail {
 			return err
 		}
-		if m := v.message(beUint64(key), value[checksumLen:]); m.ID != last { // skip further copies of a direct message
+		if m := v.message(beUint64(key), payload); m.ID != last { // skip further copies of a direct message
 			last = m.ID
 			found(m)
 		}
@@ -262,49 +265,22 @@ func (c BackupSet) Restore(dir string) (err error) {
 	if err := prepareDir(dir, path); err != nil {
 		return err
 	}
-	db, err := openDB(path)
+	db, err := checkpoint.Open(path)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
-	var records []record
-	size := 0
-	_, err = c.walk(func(b bucket, key, value []byte) (err error) {
-		records = append(records, record{b, key, value})
-		size += len(key) + len(value)
-		if size >= restoreBytes {
-			err = putRecords(db, records)
-			records, size = nil, 0
+	records := recordBatch{packed: checkpoint.Mail}
+	_, err = c.walk(func(b *checkpoint.Bucket, key, payload []byte) (err error) {
+		records.add(b, key, payload)
+		if records.bytes >= restoreBytes {
+			err = db.Update(records.write)
+			records = recordBatch{packed: checkpoint.Mail}
 		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	return putRecords(db, records)
-}
-
-type record struct {
-	bucket
-	key, value []byte
-}
-
-// putRecords writes records to a checkpoint in one transaction, and updates its stamp.
-func putRecords(db *bbolt.DB, records []record) error {
-	return db.Update(func(tx *bbolt.Tx) error {
-		tx.Bucket(bucketMail.name).FillPercent = 1 // pack pages fully, because messages are only ever appended
-		meta := tx.Bucket(bucketMeta.name)
-		sum := uint32(meta.Sequence())
-		for _, r := range records {
-			if _, err := r.open(r.key, r.value); err != nil {
-				return err
-			}
-			b := tx.Bucket(r.name)
-			sum += checksum(r.value) - checksum(b.Get(r.key))
-			if err := b.Put(r.key, r.value); err != nil {
-				return err
-			}
-		}
-		return meta.SetSequence(checkpointStamp(uint64(tx.ID()), sum))
-	})
+	return db.Update(records.write)
 }

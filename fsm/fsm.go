@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 	"github.com/parley-chat/parley/internal/disk"
 )
 
@@ -145,7 +146,7 @@ func (f *FSM) open() error {
 	if err != nil {
 		return err
 	}
-	db, err := openDB(f.path)
+	db, err := checkpoint.Open(f.path)
 	if err != nil {
 		return err
 	}

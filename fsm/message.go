@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 )
 
 // Messages. This file has the stored form of a message. Among the files message_*.go, begin with
@@ -324,7 +325,7 @@ func (st *state) loadMessage(pos uint64, text *string) (h messageHeader) {
 		err = found(openRecent(st.older.mail.find(pos)))
 	default:
 		err = st.readCheckpoint(func(tx *bbolt.Tx) error {
-			return found(txMessage(tx.Bucket(bucketMail.name).Cursor(), pos))
+			return found(txMessage(checkpoint.Mail.Cursor(tx), pos))
 		})
 	}
 	if err != nil {
@@ -353,15 +354,15 @@ func txMessage(mail *bbolt.Cursor, pos uint64) (h messageHeader, text []byte, er
 	return openMessage(key, value)
 }
 
-// openMessage verifies the checksum of a record in bucketMail, and decodes the message.
+// openMessage verifies the checksum of a record in checkpoint.Mail, and decodes the message.
 func openMessage(key, value []byte) (h messageHeader, text []byte, err error) {
-	payload, err := bucketMail.open(key, value)
+	payload, err := checkpoint.Mail.Open(key, value)
 	if err != nil {
 		return messageHeader{}, nil, err
 	}
 	h, text, ok := readHeader(payload)
 	if !ok {
-		return messageHeader{}, nil, bucketMail.malformed(key)
+		return messageHeader{}, nil, checkpoint.Mail.Malformed(key)
 	}
 	return h, text, nil
 }

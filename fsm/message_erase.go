@@ -6,6 +6,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 	"github.com/parley-chat/parley/internal/name"
 )
 
@@ -49,7 +50,7 @@ func (f *FSM) FindErasure(user string, from parley.MessageID) (e Erasure, err er
 			e.addEvictedUrgent(st, key)
 		}
 	}, func(tx *bbolt.Tx) (parley.Result, error) {
-		return parley.Result{}, e.scan(tx.Bucket(bucketMail.name).Cursor(), key, uint64(from))
+		return parley.Result{}, e.scan(checkpoint.Mail.Cursor(tx), key, uint64(from))
 	}).Err()
 	return e, err
 }

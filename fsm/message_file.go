@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 )
 
 // The replicated state decides which uploaded files exist: those attached to a stored message. It
@@ -21,7 +22,7 @@ type ReplicatedFile struct {
 }
 
 // fileIndex tracks the files that are attached to messages, and their use of the storage quotas.
-// It is rebuilt from bucketRecords, which has a record for each copy of a message with a file.
+// It is rebuilt from checkpoint.Records, which has a record for each copy of a message with a file.
 type fileIndex struct {
 	at     map[uint64]*attachedFile // keyed by the position of the message
 	byID   map[parley.FileID]*attachedFile
@@ -123,7 +124,7 @@ func (u fileUse) checkQuota(f parley.File, limit int64, refusal reply) reply {
 	return reply{}
 }
 
-// fileKey returns the key in bucketRecords for the file that is attached to the message at pos.
+// fileKey returns the key in checkpoint.Records for the file that is attached to the message at pos.
 func fileKey(pos uint64) string { return string(mailKey([]byte(prefixFile), pos)) }
 
 func appendFile(dst []byte, f parley.File) []byte {
@@ -153,14 +154,13 @@ func (c *contents) fileRecord(key, payload string) bool {
 // fileSet collects the files that the messages in a backup refer to.
 type fileSet map[parley.File]bool
 
-// add is a recordVisitor that collects file attachments, and ignores all other records.
-func (s fileSet) add(b bucket, key, value []byte) error {
-	if b.seed != bucketRecords.seed || !bytes.HasPrefix(key, []byte(prefixFile)) {
+// add is a checkpoint.Visitor that collects file attachments, and ignores all other records.
+func (s fileSet) add(b *checkpoint.Bucket, key, payload []byte) error {
+	if b != checkpoint.Records || !bytes.HasPrefix(key, []byte(prefixFile)) {
 		return nil
 	}
-	payload, err := b.open(key, value)
 	s[readFile(&reader{s: string(payload)})] = true
-	return err
+	return nil
 }
 
 func (x *fileIndex) list() []parley.File {

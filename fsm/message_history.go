@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 )
 
 // inbox returns one page of the unacknowledged messages in a user's mailbox.
@@ -283,7 +284,7 @@ func (p *page) copyRecent(st *state) {
 	p.older, p.now = st.older, st.now
 	var copied []byte
 	for i := range p.items {
-		fits := len(copied) <= pageBytes+2*pageMessages*(checksumLen+maxHeaderLen)
+		fits := len(copied) <= pageBytes+2*pageMessages*(checkpoint.ChecksumLen+maxHeaderLen)
 		for it := &p.items[i]; it != nil; it = it.edit {
 			it.redacted = st.redacted[it.pos]
 			if it.pos >= st.active.from && fits {
@@ -299,7 +300,7 @@ func (p *page) copyRecent(st *state) {
 func (p *page) read(tx *bbolt.Tx) (parley.Result, error) {
 	r := p.result
 	size := 0
-	mail := tx.Bucket(bucketMail.name).Cursor()
+	mail := checkpoint.Mail.Cursor(tx)
 	for i, it := range p.items {
 		if size > pageBytes { // the first message alone is over the limit, so copyRecent may have skipped the rest
 			break

@@ -5,6 +5,8 @@ import (
 	"iter"
 	"slices"
 	"sort"
+
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 )
 
 // recentMail holds the messages that one delta has added, in log order and already encoded for the
@@ -37,7 +39,7 @@ const (
 
 // add appends a message, whose position must be the greatest so far. The text is copied.
 func (r *recentMail) add(pos uint64, h messageHeader, text string) {
-	size := checksumLen + maxHeaderLen + len(text)
+	size := checkpoint.ChecksumLen + maxHeaderLen + len(text)
 	n := len(r.blocks)
 	if n == 0 || len(r.blocks[n-1].buf)+size > cap(r.blocks[n-1].buf) {
 		b := r.spare
@@ -73,7 +75,7 @@ func openRecent(value []byte) (h messageHeader, text []byte, err error) {
 	if value == nil {
 		return messageHeader{}, nil, damaged("a recent message is not in memory")
 	}
-	h, text, _ = readHeader(value[checksumLen:])
+	h, text, _ = readHeader(value[checkpoint.ChecksumLen:])
 	return h, text, nil
 }
 

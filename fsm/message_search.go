@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 	"github.com/parley-chat/parley/fsm/internal/match"
 	"github.com/parley-chat/parley/internal/disk"
 	"github.com/parley-chat/parley/internal/fair"
@@ -270,16 +271,17 @@ func (s *search) scanStored(tx *bbolt.Tx) (r parley.Result, err error) {
 	if s.bytes >= stepBytes || s.before <= s.floor {
 		return r, nil
 	}
-	c := tx.Bucket(bucketMail.name).Cursor()
+	c := checkpoint.Mail.Cursor(tx)
 	first := c.Prev
 	if key, _ := c.Seek(mailKey(nil, s.before)); key == nil {
 		first = c.Last
 	}
 	for key, value := first(); key != nil; key, value = c.Prev() {
 		s.ahead.Before(value)
-		h, text, ok := readHeader(value[checksumLen:]) // no checksum here: the history query verifies those of candidates
+		// The checksum is skipped here: the history query verifies those of the candidates.
+		h, text, ok := readHeader(value[checkpoint.ChecksumLen:])
 		if !ok {
-			return r, bucketMail.malformed(key)
+			return r, checkpoint.Mail.Malformed(key)
 		}
 		if !s.advance(binary.BigEndian.Uint64(key), &h, len(text)) {
 			return r, nil

@@ -100,7 +100,7 @@ func costOfAlerts(messages []*alertMessage) (bytes int) {
 	return bytes
 }
 
-// alertKey returns the key in bucketRecords of an alertMessage. The keys sort like the IDs.
+// alertKey returns the key in checkpoint.Records of an alertMessage. The keys sort like the IDs.
 func alertKey(id parley.MessageID) string { return prefixAlert + id.String() }
 
 func (st *state) putAlertMessage(m *alertMessage) {

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 	"github.com/parley-chat/parley/internal/name"
 )
 
@@ -412,7 +413,7 @@ func (f *FSM) readEdited(mailbox string, after parley.MessageID, limit int) (ite
 			if it.edit == nil {
 				continue
 			}
-			first, err := p.message(tx.Bucket(bucketMail.name).Cursor(), &it)
+			first, err := p.message(checkpoint.Mail.Cursor(tx), &it)
 			if err != nil {
 				return parley.Result{}, err
 			}

@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 	"github.com/parley-chat/parley/internal/codec"
 )
 
@@ -19,10 +20,10 @@ import (
 //
 // The records of a bucket are loaded in the order of their keys, not in that of the rows.
 var recordTypes = []recordType{
-	wholeBucket(bucketMail, (*verifier).messageRecord, backUpAll), // the most common type is found first
-	wholeBucket(bucketMailboxes, (*verifier).mailboxRecord, backUpAll),
-	wholeBucket(bucketSessions, (*verifier).sessionRecord, backUpAll),
-	wholeBucket(bucketNodes, (*verifier).nodeRecord, backUpAll),
+	wholeBucket(checkpoint.Mail, (*verifier).messageRecord, backUpAll), // the most common type is found first
+	wholeBucket(checkpoint.Mailboxes, (*verifier).mailboxRecord, backUpAll),
+	wholeBucket(checkpoint.Sessions, (*verifier).sessionRecord, backUpAll),
+	wholeBucket(checkpoint.Nodes, (*verifier).nodeRecord, backUpAll),
 
 	withPrefix(prefixAlert, (*verifier).alertRecord, backUpAll),
 	withPrefix(prefixDelivery, (*verifier).deliveryRecord, backUpAll),
@@ -38,28 +39,28 @@ var recordTypes = []recordType{
 	withPrefix(prefixUrgent, (*verifier).urgentRecord, backUpAll),
 	withPrefix(prefixWrites, (*verifier).writesRecord, backUpAll),
 
-	single(bucketRecords, keyNotifiedUpTo, (*verifier).notifiedUpToRecord, backUpAll),
+	single(checkpoint.Records, keyNotifiedUpTo, (*verifier).notifiedUpToRecord, backUpAll),
 	// Browsers subscribe with this key, so a restored cluster needs it to reach them.
-	single(bucketRecords, keyPushKey, (*verifier).pushKeyRecord, backUpAll),
+	single(checkpoint.Records, keyPushKey, (*verifier).pushKeyRecord, backUpAll),
 	// With the private keys, the reader of a backup could pose as the running cluster.
-	single(bucketRecords, keyCertificates, (*verifier).certificatesRecord, backUpNothing),
+	single(checkpoint.Records, keyCertificates, (*verifier).certificatesRecord, backUpNothing),
 	// With this key, the reader could log in as any user. A restored cluster generates a new one.
-	single(bucketRecords, keyTicketKey, (*verifier).ticketKeyRecord, backUpNothing),
+	single(checkpoint.Records, keyTicketKey, (*verifier).ticketKeyRecord, backUpNothing),
 	// With the client secret, the reader could pose as the cluster to the identity provider.
-	single(bucketRecords, keySSO, (*verifier).ssoRecord, backUpRedacted(turnedOff)),
+	single(checkpoint.Records, keySSO, (*verifier).ssoRecord, backUpRedacted(turnedOff)),
 
-	single(bucketMeta, keyFormat, (*verifier).formatRecord, backUpAll),
-	single(bucketMeta, keyLimits, (*verifier).limitsRecord, backUpAll),
-	single(bucketMeta, keyPolicy, (*verifier).policyRecord, backUpAll),
-	single(bucketMeta, keyRaft, (*verifier).raftRecord, backUpAll),
-	single(bucketMeta, keyState, (*verifier).countsRecord, backUpAll),
+	single(checkpoint.Meta, keyFormat, (*verifier).formatRecord, backUpAll),
+	single(checkpoint.Meta, keyLimits, (*verifier).limitsRecord, backUpAll),
+	single(checkpoint.Meta, keyPolicy, (*verifier).policyRecord, backUpAll),
+	single(checkpoint.Meta, keyRaft, (*verifier).raftRecord, backUpAll),
+	single(checkpoint.Meta, keyState, (*verifier).countsRecord, backUpAll),
 	// With an unused join token, the reader could add a node to the running cluster.
-	single(bucketMeta, keyJoin, (*verifier).joinRecord, backUpRedacted(withoutAdmissions)),
+	single(checkpoint.Meta, keyJoin, (*verifier).joinRecord, backUpRedacted(withoutAdmissions)),
 }
 
 // recordType is a row of recordTypes.
 type recordType struct {
-	bucket bucket
+	bucket *checkpoint.Bucket
 	prefix string // all keys of the type begin with it, and no other keys in the bucket do
 	// load adds a record to the verifier's contents, and reports whether it is well-formed.
 	load   func(v *verifier, key, payload []byte) bool
@@ -67,30 +68,30 @@ type recordType struct {
 }
 
 // wholeBucket describes a type that has a bucket to itself. load must not retain the bytes.
-func wholeBucket(b bucket, load func(v *verifier, key, payload []byte) bool, backup backupRule) recordType {
+func wholeBucket(b *checkpoint.Bucket, load func(v *verifier, key, payload []byte) bool, backup backupRule) recordType {
 	return recordType{b, "", load, backup}
 }
 
-// withPrefix describes the records in bucketRecords whose keys begin with prefix.
+// withPrefix describes the records in checkpoint.Records whose keys begin with prefix.
 func withPrefix(prefix string, load func(v *verifier, key, payload string) bool, backup backupRule) recordType {
 	loadCopy := func(v *verifier, key, payload []byte) bool { return load(v, string(key), string(payload)) }
-	return recordType{bucketRecords, prefix, loadCopy, backup}
+	return recordType{checkpoint.Records, prefix, loadCopy, backup}
 }
 
 // single describes a type that has at most one record.
-func single(b bucket, key string, load func(v *verifier, payload string) bool, backup backupRule) recordType {
+func single(b *checkpoint.Bucket, key string, load func(v *verifier, payload string) bool, backup backupRule) recordType {
 	loadCopy := func(v *verifier, found, payload []byte) bool { return string(found) == key && load(v, string(payload)) }
 	return recordType{b, key, loadCopy, backup}
 }
 
 // findRecordType returns the type of a record. The error wraps ErrDamaged if it has none.
-func findRecordType(b bucket, key []byte) (*recordType, error) {
+func findRecordType(b *checkpoint.Bucket, key []byte) (*recordType, error) {
 	for i := range recordTypes {
-		if t := &recordTypes[i]; t.bucket.seed == b.seed && bytes.HasPrefix(key, []byte(t.prefix)) {
+		if t := &recordTypes[i]; t.bucket == b && bytes.HasPrefix(key, []byte(t.prefix)) {
 			return t, nil
 		}
 	}
-	return nil, damaged("bucket %s, key %x: the type of the record is unknown", b.name, key)
+	return nil, damaged("bucket %s, key %x: the type of the record is unknown", b, key)
 }
 
 // backupRule returns the payload that a backup gets for a record, or nil to leave the record out. ok is
@@ -134,7 +135,7 @@ func allFit(limit int, texts ...string) bool {
 	return !slices.ContainsFunc(texts, func(text string) bool { return len(text) > limit })
 }
 
-// changedRecord looks for a record of bucketRecords in the two deltas. If ok is false, the
+// changedRecord looks for a record of checkpoint.Records in the two deltas. If ok is false, the
 // checkpoint is up to date for this key. An empty payload means that the record was deleted.
 func (st *state) changedRecord(key string) (payload string, ok bool) {
 	if payload, ok = st.active.records[key]; !ok {
@@ -143,7 +144,7 @@ func (st *state) changedRecord(key string) (payload string, ok bool) {
 	return payload, ok
 }
 
-// record returns the current payload of a record in bucketRecords, or "" if there is none.
+// record returns the current payload of a record in checkpoint.Records, or "" if there is none.
 func (st *state) record(key string) (payload string) {
 	if payload, ok := st.changedRecord(key); ok {
 		return payload
@@ -158,20 +159,16 @@ func (st *state) record(key string) (payload string) {
 	return payload
 }
 
-// setRecord stores a record of bucketRecords, or deletes it if the payload is empty. Logins
+// setRecord stores a record of checkpoint.Records, or deletes it if the payload is empty. Logins
 // use setAccountRecord instead.
 func (st *state) setRecord(key, payload string) {
 	st.active.bytes += costName + int64(len(key)+len(payload))
 	st.active.records[key] = payload
 }
 
-// txRecord reads the payload of a record in bucketRecords from the checkpoint, or returns "" if
+// txRecord reads the payload of a record in checkpoint.Records from the checkpoint, or returns "" if
 // there is none.
 func txRecord(tx *bbolt.Tx, key string) (string, error) {
-	value := tx.Bucket(bucketRecords.name).Get([]byte(key))
-	if value == nil {
-		return "", nil
-	}
-	payload, err := bucketRecords.open([]byte(key), value)
+	payload, err := checkpoint.Records.Get(tx, []byte(key))
 	return string(payload), err
 }

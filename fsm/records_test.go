@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 )
 
 // filler gives every field of a value, exported or not, a value that is not zero. Numbers and texts
@@ -67,7 +68,7 @@ func (f *filler) fill(v reflect.Value) {
 
 // recordExample puts a record into a state, and finds it again.
 type recordExample struct {
-	bucket bucket
+	bucket *checkpoint.Bucket
 	prefix string
 	put    func(*state) any
 	get    func(*state) any
@@ -75,7 +76,7 @@ type recordExample struct {
 
 // exampleOf returns an example whose put receives a T with all fields filled. put corrects the fields
 // that have a range, and those that are deliberately not stored. All others must survive.
-func exampleOf[T any](b bucket, prefix string, put func(*state, *T), get func(*state) T) recordExample {
+func exampleOf[T any](b *checkpoint.Bucket, prefix string, put func(*state, *T), get func(*state) T) recordExample {
 	fillAndPut := func(st *state) any {
 		var record T
 		new(filler).fill(reflect.ValueOf(&record).Elem())
@@ -94,7 +95,7 @@ var recordExamples = []recordExample{
 	mailboxExample("#dev", func(m *mailboxMeta) { m.readMarker, m.roomsAckedUpTo = 0, 0 }),
 	mailboxExample(dmName("ann", "bob"), func(m *mailboxMeta) { m.lastDropped, m.roomsAckedUpTo = 0, 0 }),
 
-	exampleOf(bucketSessions, "", func(st *state, s *session) {
+	exampleOf(checkpoint.Sessions, "", func(st *state, s *session) {
 		s.id = sessionID(1, 1)
 		s.delta, s.replies.head = 0, 0 // only in memory
 		st.sessions[s.id], st.active.sessions[s.id] = s, s
@@ -104,36 +105,36 @@ var recordExamples = []recordExample{
 		return s
 	}),
 
-	exampleOf(bucketNodes, "", func(st *state, n *storedNode) {
+	exampleOf(checkpoint.Nodes, "", func(st *state, n *storedNode) {
 		n.ID = "n1"
 		st.mutableNodes()[n.ID] = *n
 	}, func(st *state) storedNode { return st.nodes["n1"] }),
 
-	exampleOf(bucketRecords, prefixAlert, func(st *state, m *alertMessage) {
+	exampleOf(checkpoint.Records, prefixAlert, func(st *state, m *alertMessage) {
 		m.Webhook.Room, m.Webhook.Token = "#ops", 1
 		m.Listed = slices.Repeat(m.Listed, parley.MaxAlerts)
 		m.Listed[0].StartsAt = parley.MaxAlertTime
 		st.putAlertMessage(m)
 	}, func(st *state) alertMessage { return *st.alerts.byRoom["#ops"][1][0] }),
 
-	exampleOf(bucketRecords, prefixDelivery,
+	exampleOf(checkpoint.Records, prefixDelivery,
 		func(st *state, value *string) { st.putDelivery("key", *value) },
 		func(st *state) string { return st.deliveries["key"] }),
 
-	exampleOf(bucketRecords, prefixDetached,
+	exampleOf(checkpoint.Records, prefixDetached,
 		func(st *state, d *detachedFile) { st.putDetached(*d) },
 		func(st *state) detachedFile { return st.files.detached[0] }),
 
-	exampleOf(bucketRecords, prefixFile, func(st *state, f *parley.File) {
+	exampleOf(checkpoint.Records, prefixFile, func(st *state, f *parley.File) {
 		f.Name, f.Type = "", "" // attributes of the message
 		st.attachFile(1, *f)
 	}, func(st *state) parley.File { return st.files.at[1].File }),
 
-	exampleOf(bucketRecords, prefixInvite,
+	exampleOf(checkpoint.Records, prefixInvite,
 		func(st *state, v *invite) { st.putInvite(*v) },
 		func(st *state) invite { return slices.Collect(maps.Values(st.invitations))[0] }),
 
-	exampleOf(bucketRecords, prefixLogin, func(st *state, l *login) {
+	exampleOf(checkpoint.Records, prefixLogin, func(st *state, l *login) {
 		l.incarnation = st.directory.get("#ops").incarnation
 		l.passwordChanged += l.firstPassword
 		webhook := &l.tokens[0]
@@ -142,36 +143,36 @@ var recordExamples = []recordExample{
 		st.putLogin("#ops", l)
 	}, func(st *state) login { return *st.login("#ops") }),
 
-	exampleOf(bucketRecords, prefixMember, func(st *state, m *member) {
+	exampleOf(checkpoint.Records, prefixMember, func(st *state, m *member) {
 		m.role = parley.RoomOwner
 		st.storeMember("#ops", st.rooms["#ops"], "ann", *m)
 	}, func(st *state) member { return st.rooms["#ops"].members["ann"] }),
 
-	exampleOf(bucketRecords, prefixProfile, func(st *state, it *profileItem) {
+	exampleOf(checkpoint.Records, prefixProfile, func(st *state, it *profileItem) {
 		it.device = nil
 		st.putItem("ann", *it)
 	}, func(st *state) profileItem { return st.profiles.of["ann"].items[0] }),
 
-	exampleOf(bucketRecords, prefixProfile, func(st *state, it *profileItem) {
+	exampleOf(checkpoint.Records, prefixProfile, func(st *state, it *profileItem) {
 		it.key = parley.ItemDevice + "phone"
 		st.putItem("ann", *it)
 	}, func(st *state) profileItem { return st.profiles.of["ann"].items[0] }),
 
-	exampleOf(bucketRecords, prefixReset,
+	exampleOf(checkpoint.Records, prefixReset,
 		func(st *state, r *reset) { st.putReset("ann", *r) },
 		func(st *state) reset { return st.resets["ann"] }),
 
-	exampleOf(bucketRecords, prefixRoom, func(st *state, r *room) {
+	exampleOf(checkpoint.Records, prefixRoom, func(st *state, r *room) {
 		old := st.rooms["#ops"]
 		r.members, r.count, r.writes = old.members, old.count, old.writes // from other records
 		st.putRoom("#ops", r)
 	}, func(st *state) room { return *st.rooms["#ops"] }),
 
-	exampleOf(bucketRecords, prefixSSOIdentity,
+	exampleOf(checkpoint.Records, prefixSSOIdentity,
 		func(st *state, l *ssoIdentity) { st.putSSOIdentity("ann", *l) },
 		func(st *state) ssoIdentity { return st.sso.identities["ann"] }),
 
-	exampleOf(bucketRecords, prefixUrgent, func(st *state, u *urgentMessage) {
+	exampleOf(checkpoint.Records, prefixUrgent, func(st *state, u *urgentMessage) {
 		u.Outcome.State = parley.UrgentOpen
 		clear(u.reached)
 		st.putReach(u, "ann", 1)
@@ -179,41 +180,41 @@ var recordExamples = []recordExample{
 		st.storeUrgent(u)
 	}, func(st *state) urgentMessage { return *st.urgent[0] }),
 
-	exampleOf(bucketRecords, prefixUrgent, func(st *state, u *urgentMessage) {
+	exampleOf(checkpoint.Records, prefixUrgent, func(st *state, u *urgentMessage) {
 		u.reached = nil // the message has ended
 		u.Revision = 0
 		st.storeUrgent(u)
 	}, func(st *state) urgentMessage { return *st.endedUrgent[0] }),
 
-	exampleOf(bucketRecords, prefixWrites, func(st *state, w *hourlyWrites) {
+	exampleOf(checkpoint.Records, prefixWrites, func(st *state, w *hourlyWrites) {
 		for person, v := range w.by {
 			st.putWrites("#ops", &room{writes: *w}, person, v)
 		}
 	}, func(st *state) hourlyWrites { return st.rooms["#ops"].writes }),
 
-	exampleOf(bucketRecords, keyNotifiedUpTo,
+	exampleOf(checkpoint.Records, keyNotifiedUpTo,
 		func(st *state, pos *uint64) { st.putNotifiedUpTo(*pos) },
 		func(st *state) uint64 { return st.notifiedUpTo }),
 
-	exampleOf(bucketRecords, keyPushKey,
+	exampleOf(checkpoint.Records, keyPushKey,
 		func(st *state, key *string) { st.setRecord(keyPushKey, *key) },
 		func(st *state) string { return st.pushKey }),
 
-	exampleOf(bucketRecords, keyCertificates, func(st *state, c *Certificates) {
+	exampleOf(checkpoint.Records, keyCertificates, func(st *state, c *Certificates) {
 		st.certificates = *c
 		st.storeCertificates()
 	}, func(st *state) Certificates { return st.certificates }),
 
-	exampleOf(bucketRecords, keyTicketKey,
+	exampleOf(checkpoint.Records, keyTicketKey,
 		func(st *state, key *string) { st.putTicketKey(*key) },
 		func(st *state) string { return st.ticketKey }),
 
-	exampleOf(bucketRecords, keySSO,
+	exampleOf(checkpoint.Records, keySSO,
 		func(st *state, s *parley.SSOSettings) { st.putSSOSettings(*s) },
 		func(st *state) parley.SSOSettings { return st.sso.settings }),
 
-	// This covers all of bucketMeta. Open itself checks the format version.
-	exampleOf(bucketMeta, "", func(st *state, m *metadata) {
+	// This covers all of checkpoint.Meta. Open itself checks the format version.
+	exampleOf(checkpoint.Meta, "", func(st *state, m *metadata) {
 		m.policy.Auth, m.policy.Registration = parley.AuthRequired, parley.RegistrationInvite
 		// Open compares these with the records, so the other examples fail if one is lost.
 		m.mailboxes = st.mailboxes
@@ -221,7 +222,7 @@ var recordExamples = []recordExample{
 		st.metadata = *m
 	}, func(st *state) metadata { return st.metadata }),
 
-	exampleOf(bucketMeta, keyJoin, func(st *state, m *joinMeta) {
+	exampleOf(checkpoint.Meta, keyJoin, func(st *state, m *joinMeta) {
 		m.RemovedKeys = make([]string, 1<<17+1) // more than the CBOR library accepts by default
 		m.Admissions[0].Expires = timeOf(math.MaxInt64)
 		st.joinMeta = *m
@@ -230,7 +231,7 @@ var recordExamples = []recordExample{
 
 func messageExample(correct func(*messageHeader)) recordExample {
 	pos := position(2, 1)
-	return exampleOf(bucketMail, "", func(st *state, m *message) {
+	return exampleOf(checkpoint.Mail, "", func(st *state, m *message) {
 		correct(&m.messageHeader)
 		m.text = strings.Repeat(m.text, 100) // long enough for the sender and the attributes
 		m.box, m.number = st.directory.get("ann").incarnation, 1
@@ -239,7 +240,7 @@ func messageExample(correct func(*messageHeader)) recordExample {
 		st.active.mail.add(pos, m.messageHeader, m.text)
 	}, func(st *state) (m message) {
 		st.err = st.readCheckpoint(func(tx *bbolt.Tx) error {
-			h, text, err := txMessage(tx.Bucket(bucketMail.name).Cursor(), pos)
+			h, text, err := txMessage(checkpoint.Mail.Cursor(tx), pos)
 			m = message{h, string(text)}
 			return err
 		})
@@ -248,7 +249,7 @@ func messageExample(correct func(*messageHeader)) recordExample {
 }
 
 func mailboxExample(name string, correct func(*mailboxMeta)) recordExample {
-	return exampleOf(bucketMailboxes, "", func(st *state, m *mailboxMeta) {
+	return exampleOf(checkpoint.Mailboxes, "", func(st *state, m *mailboxMeta) {
 		correct(m)
 		m.added, m.addedBytes = m.removed, m.removedBytes // the mailbox is empty
 		box := st.addMailbox(name, name, m.incarnation)
@@ -280,7 +281,7 @@ func withState(f *FSM, use func(*state)) {
 
 func TestEveryFieldSurvivesRestart(t *testing.T) {
 	for _, e := range recordExamples {
-		t.Run(fmt.Sprintf("%s/%s", e.bucket.name, e.prefix), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%s/%s", e.bucket, e.prefix), func(t *testing.T) {
 			var want any
 			f := startChanged(t, func(st *state) { want = e.put(st) })
 			if err := f.Close(); err != nil {
@@ -298,18 +299,18 @@ func TestEveryFieldSurvivesRestart(t *testing.T) {
 
 func TestEveryRecordTypeHasBackupRuleAndExample(t *testing.T) {
 	for i, row := range recordTypes {
-		name := fmt.Sprintf("the record type %q in bucket %s", row.prefix, row.bucket.name)
+		name := fmt.Sprintf("the record type %q in bucket %s", row.prefix, row.bucket)
 		if row.backup == nil {
 			t.Errorf("%s has no rule for backups", name)
 		}
 		covers := func(e recordExample) bool {
-			return e.bucket.seed == row.bucket.seed && strings.HasPrefix(row.prefix, e.prefix)
+			return e.bucket == row.bucket && strings.HasPrefix(row.prefix, e.prefix)
 		}
 		if !slices.ContainsFunc(recordExamples, covers) {
 			t.Errorf("%s is not in recordExamples", name)
 		}
 		for j, other := range recordTypes {
-			if i != j && other.bucket.seed == row.bucket.seed && strings.HasPrefix(row.prefix, other.prefix) {
+			if i != j && other.bucket == row.bucket && strings.HasPrefix(row.prefix, other.prefix) {
 				t.Errorf("%s could get the rules of %q: choose another prefix", name, other.prefix)
 			}
 		}

@@ -22,7 +22,7 @@ import (
 //   - A room makes space only by dropping its own oldest messages, never those of another room.
 
 // room holds a room's settings and members. Its messages are in the mailbox with the room's name.
-// bucketRecords has one record for each room, and one for each member.
+// checkpoint.Records has one record for each room, and one for each member.
 type room struct {
 	settings parley.RoomSettings
 	onCall   string                    // the folded form of settings.OnCall

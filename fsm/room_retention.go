@@ -6,6 +6,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 )
 
 // Retention bounds a room's history by count, size and age. A new message makes the room drop its
@@ -93,7 +94,7 @@ func (f *FSM) RoomsPastRetention(max int) (names []string) {
 			}
 		}
 	}, func(tx *bbolt.Tx) (parley.Result, error) {
-		mail := tx.Bucket(bucketMail.name).Cursor()
+		mail := checkpoint.Mail.Cursor(tx)
 		for _, o := range rooms {
 			m, err := o.page.message(mail, &o.page.items[0])
 			if err != nil || len(names) == max {

@@ -11,6 +11,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 	"github.com/parley-chat/parley/internal/disk"
 	"github.com/parley-chat/parley/internal/pause"
 )
@@ -44,7 +45,7 @@ func (f *FSM) Compact(ctx context.Context, step func(CompactProgress) error) err
 		p.Copied, p.Total = r.copied, max(r.copied, r.total)
 		return errors.Join(context.Cause(ctx), step(p))
 	}
-	for _, b := range buckets {
+	for _, b := range checkpoint.Buckets {
 		for from := []byte{}; from != nil; {
 			if err := proceed(); err != nil {
 				return err
@@ -98,28 +99,28 @@ type rewrite struct {
 	db  *bbolt.DB // nil once it has become the checkpoint file
 	err error     // why it can no longer become that
 
-	lastKeys      map[string][]byte // of each bucket at the beginning; checkpoints write any later keys
-	copied, total uint64            // numbers of records
-	ahead         disk.ReadAhead    // in the old file
+	lastKeys      map[*checkpoint.Bucket][]byte // of each bucket at the beginning; checkpoints write any later keys
+	copied, total uint64                        // numbers of records
+	ahead         disk.ReadAhead                // in the old file
 }
 
 // beginRewrite creates the new file with empty buckets.
 func (f *FSM) beginRewrite() (*rewrite, error) {
-	db, err := openDB(f.path + tempSuffix)
+	db, err := checkpoint.Open(f.path + tempSuffix)
 	if err != nil {
 		return nil, errors.Join(err, os.Remove(f.path+tempSuffix))
 	}
-	r := &rewrite{db: db, lastKeys: make(map[string][]byte)}
-	r.update(createBuckets)
+	r := &rewrite{db: db, lastKeys: make(map[*checkpoint.Bucket][]byte)}
+	r.update(checkpoint.CreateBuckets)
 	f.checkpoints.Lock()
 	defer f.checkpoints.Unlock()
 	f.rewrite = r
 	r.err = errors.Join(r.err, f.view(func(st *state) {
 		r.total = st.messages + st.mailboxes + uint64(len(st.sessions)+st.members)
 	}, func(tx *bbolt.Tx) error {
-		for _, b := range buckets {
-			last, _ := tx.Bucket(b.name).Cursor().Last()
-			r.lastKeys[string(b.name)] = bytes.Clone(last)
+		for _, b := range checkpoint.Buckets {
+			last, _ := b.Cursor(tx).Last()
+			r.lastKeys[b] = bytes.Clone(last)
 		}
 		return nil
 	}))
@@ -154,38 +155,31 @@ const copyBytes = 2 << 20
 
 // copyRecords copies a batch of a bucket's records, beginning at the key from. It returns the key at which the
 // next batch begins, or nil at the end of the bucket.
-func (f *FSM) copyRecords(r *rewrite, b bucket, from []byte) (next []byte, err error) {
+func (f *FSM) copyRecords(r *rewrite, b *checkpoint.Bucket, from []byte) (next []byte, err error) {
 	f.checkpoints.Lock()
 	defer f.checkpoints.Unlock()
-	var keys, values [][]byte
+	batch := recordBatch{packed: b}
 	err = f.view(func(*state) {}, func(tx *bbolt.Tx) error {
-		c, last, size := tx.Bucket(b.name).Cursor(), r.lastKeys[string(b.name)], 0
+		c, last := b.Cursor(tx), r.lastKeys[b]
 		for key, value := c.Seek(from); key != nil && bytes.Compare(key, last) <= 0; key, value = c.Next() {
-			if size >= copyBytes {
+			if batch.bytes >= copyBytes {
 				next = bytes.Clone(key)
 				break
 			}
 			r.ahead.Before(value)
-			if _, err := b.open(key, value); err != nil {
+			payload, err := b.Open(key, value)
+			if err != nil {
 				return err
 			}
-			keys, values = append(keys, bytes.Clone(key)), append(values, bytes.Clone(value))
-			size += len(key) + len(value)
+			batch.add(b, key, payload)
 		}
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	r.update(func(tx *bbolt.Tx) error {
-		w, to := newWriter(tx), tx.Bucket(b.name)
-		to.FillPercent = 1 // pack pages fully, because the keys come in order
-		for i, key := range keys {
-			w.put(to, b, key, values[i])
-		}
-		return w.stamp()
-	})
-	r.copied += uint64(len(keys))
+	r.update(batch.write)
+	r.copied += uint64(len(batch.records))
 	return next, r.err
 }
 
@@ -220,12 +214,12 @@ func (f *FSM) switchTo(r *rewrite) (old *bbolt.DB, err error) {
 }
 
 // compareSums checks that both files have the same records, by the sums of their checksums. Otherwise a
-// stale page of the old file would get a valid checkpointStamp in the new one.
+// stale page of the old file would get a valid stamp in the new one.
 func (f *FSM) compareSums(r *rewrite) error {
 	var want, got uint32
 	err := errors.Join(
-		f.view(func(*state) {}, func(tx *bbolt.Tx) error { want = storedSum(tx); return nil }),
-		r.db.View(func(tx *bbolt.Tx) error { got = storedSum(tx); return nil }),
+		f.view(func(*state) {}, func(tx *bbolt.Tx) error { want = checkpoint.Sum(tx); return nil }),
+		r.db.View(func(tx *bbolt.Tx) error { got = checkpoint.Sum(tx); return nil }),
 	)
 	if err == nil && got != want {
 		return fmt.Errorf("the copy of %s has the checksum %08x instead of %08x: restart the node, which verifies the file",

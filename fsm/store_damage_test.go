@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 	"github.com/parley-chat/parley/test/lab/pages"
 )
 
@@ -186,7 +187,7 @@ func TestShortFile(t *testing.T) {
 // intact.
 func TestMissingRecords(t *testing.T) {
 	file, _ := sampleCheckpoint(t)
-	for _, b := range buckets {
+	for _, b := range checkpoint.Buckets {
 		for _, which := range []string{"first", "last"} {
 			dir := t.TempDir()
 			path := filepath.Join(dir, checkpointName)
@@ -195,16 +196,16 @@ func TestMissingRecords(t *testing.T) {
 			}
 			if removeRecord(t, path, b, which == "last") {
 				if _, err := Open(Config{Dir: dir}); !errors.Is(err, ErrDamaged) {
-					t.Errorf("%s record of %s removed: %v", which, b.name, err)
+					t.Errorf("%s record of %s removed: %v", which, b, err)
 				}
 			}
 		}
 	}
 }
 
-func removeRecord(t *testing.T, path string, b bucket, last bool) bool {
+func removeRecord(t *testing.T, path string, b *checkpoint.Bucket, last bool) bool {
 	t.Helper()
-	db, err := openDB(path)
+	db, err := checkpoint.Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -213,7 +214,7 @@ func removeRecord(t *testing.T, path string, b bucket, last bool) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := tx.Bucket(b.name).Cursor()
+	c := b.Cursor(tx)
 	k, _ := c.First()
 	if last {
 		k, _ = c.Last()
@@ -222,9 +223,8 @@ func removeRecord(t *testing.T, path string, b bucket, last bool) bool {
 		tx.Rollback()
 		return false
 	}
-	meta := tx.Bucket(bucketMeta.name)
-	sum := uint32(meta.Sequence()) // the sum of checksums, still including the deleted record
-	if err := errors.Join(c.Delete(), meta.SetSequence(checkpointStamp(uint64(tx.ID()), sum)), tx.Commit()); err != nil {
+	// The new stamp still includes the checksum of the deleted record.
+	if err := errors.Join(c.Delete(), checkpoint.NewWriter(tx).Finish(), tx.Commit()); err != nil {
 		t.Fatal(err)
 	}
 	return true

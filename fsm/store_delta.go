@@ -24,7 +24,7 @@ type delta struct {
 	names       []nameChange                  // users and rooms created or deleted, in log order
 	sessions    map[parley.SessionID]*session // changed sessions; nil for one that was evicted
 	nodes       map[string]storedNode         // the whole table of nodes; nil if it is unchanged
-	records     map[string]string             // changed records of bucketRecords; "" for a deleted one
+	records     map[string]string             // changed records of checkpoint.Records; "" for a deleted one
 	bytes       int64                         // estimated memory use, not counting the messages in mail
 	logged      int64                         // total size of the log entries applied in this delta
 

@@ -8,6 +8,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 	"github.com/parley-chat/parley/internal/disk"
 )
 
@@ -36,18 +37,14 @@ func (f *FSM) Digest() (index uint64, sum string, err error) {
 func digest(tx *bbolt.Tx) (string, error) {
 	h := sha256.New()
 	var head []byte
-	for _, b := range buckets {
-		err := tx.Bucket(b.name).ForEach(func(k, v []byte) error {
-			payload, err := b.open(k, v)
-			if err != nil {
-				return err
-			}
+	for _, b := range checkpoint.Buckets {
+		err := b.ForEach(tx, func(k, payload []byte) error {
 			// Of Raft's metadata, only confIndex affects what commands do.
-			if string(b.name) == string(bucketMeta.name) && string(k) == keyRaft {
+			if b == checkpoint.Meta && string(k) == keyRaft {
 				m, _ := readRaftMeta(payload)
 				payload = binary.AppendUvarint(nil, m.confIndex)
 			}
-			head = appendString(head[:0], string(b.name))
+			head = appendString(head[:0], b.String())
 			head = appendString(head, string(k))
 			head = binary.AppendUvarint(head, uint64(len(payload)))
 			h.Write(head)

@@ -2,39 +2,11 @@ package fsm
 
 import (
 	"encoding/binary"
-	"hash/crc32"
 
 	"github.com/parley-chat/parley/api/parley"
 )
 
-// bucket describes a bbolt bucket of the checkpoint file. Each value begins with a CRC32C over the
-// bucket's name, the key and the payload, which is verified before the payload is used.
-type bucket struct {
-	name []byte
-	seed uint32 // CRC of the bucket's name, with which the checksum of each value starts
-}
-
-// checksumLen is the size of the CRC32C in front of each value in the checkpoint.
-const checksumLen = 4
-
-func newBucket(name string) bucket {
-	return bucket{[]byte(name), crc32.Checksum([]byte(name), castagnoli)}
-}
-
-// The buckets of the checkpoint file.
-var (
-	bucketRecords   = newBucket("records")   // records of several types, told apart by a key prefix
-	bucketMail      = newBucket("mail")      // the messages of all mailboxes, keyed by position
-	bucketMeta      = newBucket("meta")      // one record each for the version, limits and other metadata
-	bucketNodes     = newBucket("nodes")     // the cluster's nodes, keyed by node ID
-	bucketSessions  = newBucket("sessions")  // client sessions, keyed by session ID
-	bucketMailboxes = newBucket("mailboxes") // the metadata of each mailbox, keyed by folded name
-)
-
-// buckets lists all buckets of the checkpoint file, sorted by name.
-var buckets = []bucket{bucketMail, bucketMailboxes, bucketMeta, bucketNodes, bucketRecords, bucketSessions}
-
-// The key prefixes and the whole keys in bucketRecords. Each has a row in recordTypes.
+// The key prefixes and the whole keys in checkpoint.Records. Each has a row in recordTypes.
 const (
 	prefixAlert       = "a"
 	prefixDetached    = "d"
@@ -57,7 +29,7 @@ const (
 	keyCertificates = "tls"
 )
 
-// The keys in bucketMeta. Every checkpoint writes all of them.
+// The keys in checkpoint.Meta. Every checkpoint writes all of them.
 const (
 	keyFormat = "format" // format version of the state; must sort first, to be read first
 	keyJoin   = "join"   // its value is the encoded joinMeta
@@ -67,46 +39,14 @@ const (
 	keyPolicy = "policy" // its value is the encoded parley.Policy
 )
 
-// numMetaKeys is the number of keys that bucketMeta must have.
+// numMetaKeys is the number of keys that checkpoint.Meta must have.
 const numMetaKeys = 6
 
-// seal computes the checksum of a value, and writes it into the value's first four bytes.
-func (b bucket) seal(key, value []byte) []byte {
-	binary.BigEndian.PutUint32(value, b.sum(key, value[checksumLen:]))
-	return value
-}
-
-// open verifies the checksum of a value, and returns the payload that follows it.
-func (b bucket) open(key, value []byte) ([]byte, error) {
-	if len(value) < checksumLen || binary.BigEndian.Uint32(value) != b.sum(key, value[checksumLen:]) {
-		return nil, damaged("bucket %s, key %x: the checksum does not match", b.name, key)
-	}
-	return value[checksumLen:], nil
-}
-
-// checksum returns the checksum stored in a value, or 0 if the value is nil.
-func checksum(value []byte) uint32 {
-	if value == nil {
-		return 0
-	}
-	return binary.BigEndian.Uint32(value)
-}
-
-func (b bucket) sum(key, payload []byte) uint32 {
-	return crc32.Update(crc32.Update(b.seed, castagnoli, key), castagnoli, payload)
-}
-
-// malformed returns the error for a value that has the right checksum but cannot be
-// decoded.
-func (b bucket) malformed(key []byte) error {
-	return damaged("bucket %s, key %x: the value is malformed", b.name, key)
-}
-
-// mailKey appends the key of a message in bucketMail, which is its big-endian position. New
+// mailKey appends the key of a message in checkpoint.Mail, which is its big-endian position. New
 // messages therefore go to the end of the bucket, whichever mailbox they are for.
 func mailKey(dst []byte, pos uint64) []byte { return binary.BigEndian.AppendUint64(dst, pos) }
 
-// metadata is the part of the state that every checkpoint writes to bucketMeta, whether or not it
+// metadata is the part of the state that every checkpoint writes to checkpoint.Meta, whether or not it
 // has changed.
 type metadata struct {
 	raftMeta

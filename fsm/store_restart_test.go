@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 )
 
 // describeDirectory describes all mailboxes and the positions of their messages as text.
@@ -111,7 +112,7 @@ func TestRemovedMessagesLeaveNothing(t *testing.T) {
 				}
 				l.checkpoint()
 				if err := f.st.db.View(func(tx *bbolt.Tx) error {
-					return tx.Bucket(bucketMail.name).ForEach(func(k, v []byte) error {
+					return checkpoint.Mail.ForEach(tx, func(k, v []byte) error {
 						if !strings.HasSuffix(string(v), "keep") {
 							return fmt.Errorf("%x is left", k)
 						}
@@ -139,14 +140,14 @@ func TestOtherVersion(t *testing.T) {
 		if err := f.Close(); err != nil {
 			t.Fatal(err)
 		}
-		db, err := openDB(filepath.Join(dir, checkpointName))
+		db, err := checkpoint.Open(filepath.Join(dir, checkpointName))
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := db.Update(func(tx *bbolt.Tx) error {
-			w := writer{tx: tx}
-			w.put(tx.Bucket(bucketMeta.name), bucketMeta, []byte(keyFormat), append(w.value(), version))
-			return w.err
+			w := checkpoint.NewWriter(tx)
+			w.Put(checkpoint.Meta, []byte(keyFormat), []byte{version})
+			return w.Finish()
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -186,16 +187,5 @@ func BenchmarkOpen(b *testing.B) {
 			b.Fatal(err)
 		}
 		b.StartTimer()
-	}
-}
-
-func TestCheckpointOpensWhereAddressSpaceIsShort(t *testing.T) {
-	const wholeAddressSpace = 1 << 47
-	db, err := openMapped(filepath.Join(t.TempDir(), checkpointName), wholeAddressSpace)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := db.Close(); err != nil {
-		t.Fatal(err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
 
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 	"github.com/parley-chat/parley/internal/disk"
 )
 
@@ -86,13 +87,13 @@ func (s *snapshots) begin() (tx *bbolt.Tx, m raftMeta, err error) {
 
 func txRaftMeta(tx *bbolt.Tx) (m raftMeta, err error) {
 	key := []byte(keyRaft)
-	payload, err := bucketMeta.open(key, tx.Bucket(bucketMeta.name).Get(key))
+	payload, err := checkpoint.Meta.Get(tx, key)
 	if err != nil {
 		return m, err
 	}
 	m, ok := readRaftMeta(payload)
 	if !ok {
-		return m, bucketMeta.malformed(key)
+		return m, checkpoint.Meta.Malformed(key)
 	}
 	return m, nil
 }
@@ -371,7 +372,7 @@ func (f *FSM) Restore(io.ReadCloser) error {
 		f.fail(err)
 		return err
 	}
-	db, err := openDB(f.path)
+	db, err := checkpoint.Open(f.path)
 	if err != nil {
 		f.fail(err)
 		return err

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/internal/disk"
+	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 	"github.com/parley-chat/parley/internal/name"
 )
 
@@ -58,12 +58,8 @@ func (p *progress) ReadAt(b []byte, at int64) (int, error) {
 }
 
 func verifyPages(f io.ReaderAt, size int64) (*contents, error) {
-	file, err := disk.ReadBolt(f, size)
-	if err != nil {
-		return nil, err
-	}
 	v := newVerifier()
-	if err := walkFile(file, v.value); err != nil {
+	if err := checkpoint.Walk(f, size, v.load); err != nil {
 		return nil, err
 	}
 	return &v.contents, v.complete()
@@ -73,7 +69,7 @@ func verifyPages(f io.ReaderAt, size int64) (*contents, error) {
 type verifier struct {
 	contents
 	found counts                          // records counted so far; must match the stored counts at the end
-	meta  map[string]bool                 // keys seen so far in bucketMeta
+	meta  map[string]bool                 // keys seen so far in checkpoint.Meta
 	boxes map[parley.Incarnation]*mailbox // mailboxes by incarnation, which is how messages refer to them
 	users map[string]userID               // cache for userID, by display name
 }
@@ -87,63 +83,19 @@ func newVerifier() *verifier {
 	}
 }
 
-// recordVisitor is called with each record of a checkpoint or a backup. The value still has its
-// checksum, which the visitor must verify.
-type recordVisitor func(b bucket, key, value []byte) error
-
-// walkFile calls visit with every record of a checkpoint file. It also verifies the file's page
-// structure and its checkpointStamp.
-func walkFile(file *disk.BoltFile, visit recordVisitor) error {
-	var sum uint32 // sum of the checksums of all values
-	walk := func(b bucket) error {
-		return file.Walk(string(b.name), func(key, value []byte) error {
-			err := visit(b, key, value)
-			if err == nil {
-				sum += checksum(value)
-			}
-			return err
-		})
-	}
-	// Read the format version first, because another version may have different buckets.
-	if err := walk(bucketMeta); err != nil {
-		return err
-	}
-	var names []string
-	for _, b := range buckets {
-		names = append(names, string(b.name))
-	}
-	if err := file.CheckBuckets(names...); err != nil {
-		return err
-	}
-	// Mailboxes must be loaded before the records and messages that refer to them.
-	for _, b := range [...]bucket{bucketMailboxes, bucketRecords, bucketMail, bucketNodes, bucketSessions} {
-		if err := walk(b); err != nil {
-			return err
-		}
-	}
-	if file.Sequence(string(bucketMeta.name)) != checkpointStamp(file.Tx(), sum) {
-		return damaged("some pages are older versions")
-	}
-	return nil
-}
-
-// value is the recordVisitor that verifies a record and loads it.
-func (v *verifier) value(b bucket, key, value []byte) error {
-	payload, err := b.open(key, value)
-	if err != nil {
-		return err
-	}
+// load is the checkpoint.Visitor that checks a record and loads it.
+func (v *verifier) load(b *checkpoint.Bucket, key, payload []byte) error {
 	t, err := findRecordType(b, key)
 	if err != nil {
 		return err
 	}
 	if !t.load(v, key, payload) {
-		return b.malformed(key)
+		return b.Malformed(key)
 	}
 	if v.loadedVersion > Version {
 		return TooOld(v.loadedVersion)
 	}
-	if b.seed == bucketMeta.seed {
+	if b == checkpoint.Meta {
 		v.meta[string(key)] = true
 	}
 	return nil
