@@ -40,7 +40,7 @@ func TestSSOLoginIsInCheckpointsButItsSecretNotInBackups(t *testing.T) {
 	if bytes.Contains(backup, []byte(clientSecret)) || !bytes.Contains(backup, []byte("ann@example.org")) {
 		t.Error("a backup must have the SSO identities, and not the secret")
 	}
-	if _, err := set.Verify(func(parley.Message) {}); err != nil {
+	if _, err := VerifyBackup(set, func(parley.Message) {}); err != nil {
 		t.Error(err)
 	}
 	want := l.f.st.sso

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/backupfile"
 )
 
 // TestBackup checks that a backup taken while the state changes restores to the same digest, and
@@ -36,7 +37,7 @@ func TestBackup(t *testing.T) {
 			l.checkpoint()
 		}
 		return backup.Write(p)
-	}), BackupSummary{}, nil); err != nil {
+	}), backupfile.Summary{}, nil); err != nil {
 		t.Fatal(err)
 	}
 
@@ -46,8 +47,8 @@ func TestBackup(t *testing.T) {
 			t.Fatal(err)
 		}
 		to := filepath.Join(t.TempDir(), "state")
-		info, verified := BackupSet{path}.Verify(func(parley.Message) {})
-		if copied = (BackupSet{path}).Restore(to); verified != nil || copied != nil {
+		info, verified := VerifyBackup(backupfile.Set{path}, func(parley.Message) {})
+		if copied = RestoreBackup(backupfile.Set{path}, to); verified != nil || copied != nil {
 			return verified, copied
 		}
 		if info.Users != 5 || !info.Time.Equal(epoch) {
@@ -85,13 +86,13 @@ func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 // backUp writes an incremental backup on top of the last backup in set, or a full backup if set is
 // empty. It returns the extended set, and the bytes of the new backup.
-func backUp(l *testLog, set BackupSet) (BackupSet, []byte) {
+func backUp(l *testLog, set backupfile.Set) (backupfile.Set, []byte) {
 	l.t.Helper()
-	var since BackupSummary
+	var since backupfile.Summary
 	if len(set) > 0 {
 		older, _ := os.ReadFile(set[len(set)-1])
 		var err error
-		if since, err = ReadBackup(bytes.NewReader(older)); err != nil {
+		if since, err = backupfile.Read(bytes.NewReader(older)); err != nil {
 			l.t.Fatal(err)
 		}
 	}
@@ -134,7 +135,7 @@ func TestIncrementalBackup(t *testing.T) {
 		}
 	}
 	dir := t.TempDir()
-	if err := slices.Concat(set[2:], set[:2]).Restore(dir); err != nil {
+	if err := RestoreBackup(slices.Concat(set[2:], set[:2]), dir); err != nil {
 		t.Fatal(err)
 	}
 	if mustDigest(t, start(t, Config{Dir: dir})) != mustDigest(t, l.f) {
@@ -144,12 +145,12 @@ func TestIncrementalBackup(t *testing.T) {
 	other := newTestLog(t, start(t, Config{}))
 	other.cmd(parley.CreateUser{Name: "ann"})
 	foreign, _ := backUp(other, nil)
-	for want, c := range map[string]BackupSet{
+	for want, c := range map[string]backupfile.Set{
 		set[1] + " is an incremental backup": set[1:],
 		set[3] + " is an incremental backup": slices.Concat(set[:2], set[3:]),
 		"are both full backups":              slices.Concat(set, foreign),
 	} {
-		if err := c.Restore(t.TempDir()); err == nil || !strings.Contains(err.Error(), want) {
+		if err := RestoreBackup(c, t.TempDir()); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}
@@ -180,7 +181,7 @@ func TestBackupHasNoTicketKey(t *testing.T) {
 	if bytes.Contains(backup, []byte(key)) || l.f.TicketKey() != key {
 		t.Error("only the node must have the key")
 	}
-	if _, err := set.Verify(func(parley.Message) {}); err != nil {
+	if _, err := VerifyBackup(set, func(parley.Message) {}); err != nil {
 		t.Error(err)
 	}
 }

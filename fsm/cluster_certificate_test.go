@@ -32,7 +32,7 @@ func TestCertificatesAreInCheckpointsButNotInBackups(t *testing.T) {
 	l.order(time.Hour)
 	l.order(time.Hour)
 	set, backup := backUp(l, nil)
-	if _, err := set.Verify(func(parley.Message) {}); err != nil || bytes.Contains(backup, []byte("private key")) {
+	if _, err := VerifyBackup(set, func(parley.Message) {}); err != nil || bytes.Contains(backup, []byte("private key")) {
 		t.Errorf("the backup has a private key, or is damaged: %v", err)
 	}
 	want := l.f.Certificates()

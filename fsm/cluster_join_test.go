@@ -160,7 +160,7 @@ func TestBackupHasNoJoinToken(t *testing.T) {
 	if bytes.Contains(backup, []byte(token.Secret)) || !l.hasToken(token.TokenID) {
 		t.Error("only the node must have the token")
 	}
-	if _, err := set.Verify(func(parley.Message) {}); err != nil {
+	if _, err := VerifyBackup(set, func(parley.Message) {}); err != nil {
 		t.Error(err)
 	}
 }

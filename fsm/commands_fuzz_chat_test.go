@@ -182,7 +182,7 @@ func (c *chat) checkTextsAreGone() {
 	set, backup := backUp(c.node.l, nil)
 	stored := make(map[parley.MessageID]bool)
 	attached := make(map[string]bool)
-	info, err := set.Verify(func(m parley.Message) {
+	info, err := VerifyBackup(set, func(m parley.Message) {
 		stored[m.ID] = true
 		if id := m.Attributes.Get(parley.AttrFile); id != "" {
 			attached[id] = true

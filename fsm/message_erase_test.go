@@ -66,7 +66,7 @@ func TestDeletedByIsInBackupsAndCannotBeForged(t *testing.T) {
 	s.l.cmd(parley.Send{From: "jonas", To: "#ops", Body: "forged", Attributes: "deleted-by=Mara\n"})
 	set, _ := backUp(s.l, nil)
 	var got []string
-	_, err := set.Verify(func(m parley.Message) { got = append(got, m.Attributes.Get(parley.AttrDeletedBy)) })
+	_, err := VerifyBackup(set, func(m parley.Message) { got = append(got, m.Attributes.Get(parley.AttrDeletedBy)) })
 	if want := []string{"Mara", "", ""}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("deleted by %q, %v; want %q", got, err, want)
 	}

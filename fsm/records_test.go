@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/backupfile"
 	"github.com/parley-chat/parley/fsm/internal/checkpoint"
 )
 
@@ -320,7 +321,7 @@ func TestEveryRecordTypeHasBackupRuleAndExample(t *testing.T) {
 func TestRecordWithoutTypeIsNotBackedUp(t *testing.T) {
 	f := startChanged(t, func(st *state) { st.setRecord("?", "a secret") })
 	var backup bytes.Buffer
-	err := f.st.db.View(func(tx *bbolt.Tx) error { return writeBackup(&backup, f.path, tx, BackupSummary{}, nil) })
+	err := f.st.db.View(func(tx *bbolt.Tx) error { return writeBackup(&backup, f.path, tx, backupfile.Summary{}, nil) })
 	if !errors.Is(err, ErrDamaged) || strings.Contains(backup.String(), "a secret") {
 		t.Errorf("the error is %v, and the backup has %q", err, &backup)
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/backupfile"
 	"github.com/parley-chat/parley/test/lab/pages"
 )
 
@@ -109,7 +110,7 @@ func TestCompactWaitsForTransfers(t *testing.T) {
 	if err != nil || !received || hasSecret(t, l.f) || l.f.FileSize() >= before {
 		t.Fatalf("waited: %v; the file had %d bytes, and has %d: %v", received, before, l.f.FileSize(), err)
 	}
-	if err := l.f.Backup(io.Discard, BackupSummary{}, nil); err != nil {
+	if err := l.f.Backup(io.Discard, backupfile.Summary{}, nil); err != nil {
 		t.Errorf("backup of the new file: %v", err)
 	}
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/fsm/backupfile"
 	"github.com/parley-chat/parley/node/files"
 	"github.com/parley-chat/parley/node/internal/store"
 )
@@ -21,7 +22,7 @@ import (
 type RecoverConfig struct {
 	Dir          string           // the data directory of a stopped node; may be missing if Backup is set
 	Name         string           // name of that node
-	Backup       fsm.BackupSet    // a backup set to restore instead of the data in Dir, or nil
+	Backup       backupfile.Set   // a backup set to restore instead of the data in Dir, or nil
 	Files        string           // the directory with the backup's attachments, or ""
 	RevokeTokens bool             // revoke the tokens of all users
 	Clock        func() time.Time // default time.Now
@@ -73,7 +74,7 @@ func (cfg *RecoverConfig) writeGeneration(next, d *store.Dir) (err error) {
 		return err
 	}
 	if cfg.Backup != nil {
-		err = cfg.Backup.Restore(statePath)
+		err = fsm.RestoreBackup(cfg.Backup, statePath)
 	} else {
 		var from string
 		if from, err = d.StatePath(); err == nil {
@@ -168,7 +169,7 @@ func applyLog(f *fsm.FSM, log raft.LogStore, last uint64) error {
 // Backup writes a copy of the state that includes every command that any node acknowledged before
 // the call. ctx applies only until the first byte is written. since selects an incremental backup,
 // see [fsm.FSM.Backup].
-func (n *Node) Backup(ctx context.Context, w io.Writer, since fsm.BackupSummary, named *[]parley.File) error {
+func (n *Node) Backup(ctx context.Context, w io.Writer, since backupfile.Summary, named *[]parley.File) error {
 	if err := n.checkpointAcknowledged(ctx); err != nil {
 		return err
 	}

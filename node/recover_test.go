@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/fsm/backupfile"
 )
 
 // TestRecover recovers a cluster twice from the same copy of a node's data. Each time, the new
@@ -141,7 +141,7 @@ func TestRestoreBackup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(c.follower().Backup(deadline(t, patience), out, fsm.BackupSummary{}, nil), out.Close()); err != nil {
+	if err := errors.Join(c.follower().Backup(deadline(t, patience), out, backupfile.Summary{}, nil), out.Close()); err != nil {
 		t.Fatal(err)
 	}
 	must(t, c.leader(), parley.Send{To: "ann", Body: "lost"})
@@ -153,7 +153,7 @@ func TestRestoreBackup(t *testing.T) {
 	}
 	for _, name := range []string{"n1", "n2"} {
 		dir := filepath.Join(c.dir, name)
-		previous, err := Recover(RecoverConfig{Dir: dir, Name: name, Backup: fsm.BackupSet{path}})
+		previous, err := Recover(RecoverConfig{Dir: dir, Name: name, Backup: backupfile.Set{path}})
 		if err != nil {
 			t.Fatal(err)
 		}

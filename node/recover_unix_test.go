@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/fsm/backupfile"
 )
 
 // TestRecoverKeepsOwner: root recovers the data of another user, and that user can open all files.
@@ -25,7 +25,7 @@ func TestRecoverKeepsOwner(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(c.leader().Backup(deadline(t, patience), out, fsm.BackupSummary{}, nil), out.Close()); err != nil {
+	if err := errors.Join(c.leader().Backup(deadline(t, patience), out, backupfile.Summary{}, nil), out.Close()); err != nil {
 		t.Fatal(err)
 	}
 	c.stop("n1")
@@ -50,8 +50,8 @@ func TestRecoverKeepsOwner(t *testing.T) {
 	}{
 		{RecoverConfig{Dir: data, Confirm: func(RecoveredData) error { return no }}, no},
 		{RecoverConfig{Dir: data}, nil},
-		{RecoverConfig{Dir: data, Backup: fsm.BackupSet{backup}}, nil},
-		{RecoverConfig{Dir: empty, Backup: fsm.BackupSet{backup}}, nil},
+		{RecoverConfig{Dir: data, Backup: backupfile.Set{backup}}, nil},
+		{RecoverConfig{Dir: empty, Backup: backupfile.Set{backup}}, nil},
 	} {
 		test.cfg.Name = "n1"
 		if _, err := Recover(test.cfg); !errors.Is(err, test.want) {

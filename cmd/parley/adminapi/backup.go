@@ -3,6 +3,7 @@ package adminapi
 import (
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/fsm/backupfile"
 	"github.com/parley-chat/parley/node/files"
 )
 
@@ -25,7 +26,7 @@ type BackupRecord struct {
 
 // BackupRequest is the request of [Backup].
 type BackupRequest struct {
-	fsm.BackupSummary // the base of an incremental backup; zero for a full backup
+	backupfile.Summary // the base of an incremental backup; zero for a full backup
 
 	// Boundary, if set, requests a MIME multipart response with this boundary and two parts: the
 	// backup, and the files attached to its messages.

@@ -46,7 +46,7 @@ func (v *server) sendBackup(w http.ResponseWriter, r *http.Request, audit *slog.
 // until the first byte.
 func (v *server) backup(ctx context.Context, w io.Writer, r adminapi.BackupRequest) error {
 	if r.Boundary == "" {
-		return v.node.Backup(ctx, w, r.BackupSummary, nil)
+		return v.node.Backup(ctx, w, r.Summary, nil)
 	}
 	release := v.node.Files().Hold() // no file may be deleted before it has been sent
 	defer release()
@@ -58,7 +58,7 @@ func (v *server) backup(ctx context.Context, w io.Writer, r adminapi.BackupReque
 	var named []parley.File
 	part, err := parts.CreatePart(nil)
 	if err == nil {
-		err = v.node.Backup(ctx, part, r.BackupSummary, &named)
+		err = v.node.Backup(ctx, part, r.Summary, &named)
 	}
 	if err == nil {
 		part, err = parts.CreatePart(nil)

@@ -16,6 +16,7 @@ import (
 	"github.com/parley-chat/parley/cmd/parley/cli"
 	"github.com/parley-chat/parley/cmd/parley/cli/backupdir"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/fsm/backupfile"
 	"github.com/parley-chat/parley/node/files"
 )
 
@@ -97,7 +98,7 @@ func (b *backupCmd) run(cmd *cobra.Command, args []string) error {
 // toFile writes a full backup to path, or to stdout if path is "-".
 func (b *backupCmd) toFile(ctx context.Context, path string) error {
 	receive := func(out io.Writer) error {
-		_, err := b.receive(ctx, out, fsm.BackupSummary{}, b.files)
+		_, err := b.receive(ctx, out, backupfile.Summary{}, b.files)
 		return err
 	}
 	var err error
@@ -119,9 +120,9 @@ func (b *backupCmd) toFile(ctx context.Context, path string) error {
 // incremental backup, or zero for a full one. Unless filesDir is "", the files of messages are stored
 // there, and lost is the amount of those that no node has.
 func (b *backupCmd) receive(
-	ctx context.Context, out io.Writer, base fsm.BackupSummary, filesDir string,
+	ctx context.Context, out io.Writer, base backupfile.Summary, filesDir string,
 ) (lost files.Amount, err error) {
-	request := adminapi.BackupRequest{BackupSummary: base}
+	request := adminapi.BackupRequest{Summary: base}
 	if filesDir != "" {
 		request.Boundary = rand.Text()
 		if request.Has, err = files.List(filesDir); err != nil {
@@ -136,7 +137,7 @@ func (b *backupCmd) receive(
 	defer b.status.Clear()
 	in := io.TeeReader(answer, &byteCounter{status: b.status})
 	readState := func(state io.Reader) error {
-		_, err := fsm.ReadBackup(io.TeeReader(state, out))
+		_, err := backupfile.Read(io.TeeReader(state, out))
 		return err
 	}
 	var report files.Report
@@ -215,7 +216,7 @@ For a directory, it also warns of older backups that cannot be restored.`,
 					fmt.Fprintf(a.Stderr, "warning: %s\n", cli.Escape(err.Error()))
 				}
 			}
-			info, err := backup.Set.Verify(func(parley.Message) {})
+			info, err := fsm.VerifyBackup(backup.Set, func(parley.Message) {})
 			aboutFiles := ""
 			if err == nil {
 				aboutFiles, err = verifyFiles(a.Stderr, cmp.Or(dir, backup.Files), info.Files)

@@ -12,6 +12,7 @@ import (
 	"github.com/parley-chat/parley/cmd/parley/cli/backupdir"
 	"github.com/parley-chat/parley/cmd/parley/server"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/fsm/backupfile"
 	"github.com/parley-chat/parley/node/files"
 )
 
@@ -27,7 +28,7 @@ func (b *backupCmd) toDirectory(ctx context.Context) error {
 		Origin: func() (fsm.BackupOrigin, error) {
 			return adminapi.GetBackupOrigin.Call(ctx, b.client(), adminapi.None{})
 		},
-		Fetch: func(w io.Writer, base fsm.BackupSummary, filesDir string) (files.Amount, error) {
+		Fetch: func(w io.Writer, base backupfile.Summary, filesDir string) (files.Amount, error) {
 			return b.receive(ctx, w, base, filesDir)
 		},
 		Progress: b.status.Set,

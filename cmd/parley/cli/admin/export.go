@@ -15,6 +15,7 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/cmd/parley/cli"
 	"github.com/parley-chat/parley/cmd/parley/cli/backupdir"
+	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/name"
 	"github.com/parley-chat/parley/internal/transcript"
 )
@@ -95,7 +96,7 @@ func (e *exportCmd) run(args []string) error {
 	}
 	var messages []parley.Message
 	matched := false // a deleted user has no account in the backup, but may have messages
-	info, err := backup.Set.Verify(func(m parley.Message) {
+	info, err := fsm.VerifyBackup(backup.Set, func(m parley.Message) {
 		if !e.matches(m) {
 			return
 		}

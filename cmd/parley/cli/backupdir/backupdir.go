@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/fsm/backupfile"
 )
 
 const (
@@ -81,9 +82,9 @@ func FilesDir(dir string) string { return filepath.Join(dir, filesName) }
 
 // Selection is the backup that the arguments of a command have named.
 type Selection struct {
-	Set   fsm.BackupSet // for a directory of backups, the newest file is the last
-	Files string        // the directory with the files of messages; "" unless Set is in a directory of backups
-	Dir   string        // the argument, if that was a directory
+	Set   backupfile.Set // for a directory of backups, the newest file is the last
+	Files string         // the directory with the files of messages; "" unless Set is in a directory of backups
+	Dir   string         // the argument, if that was a directory
 }
 
 // Select interprets the arguments of a command that reads a backup; there must be at least one. A directory
@@ -108,11 +109,11 @@ func Select(args []string) (Selection, error) {
 	if len(args) > 1 {
 		return Selection{Set: args, Files: filesDir}, nil
 	}
-	set, err := fsm.FindBackupSet(path)
+	set, err := backupfile.FindSet(path)
 	return Selection{Set: set, Files: filesDir}, err
 }
 
-func newestSet(dir string) (fsm.BackupSet, error) {
+func newestSet(dir string) (backupfile.Set, error) {
 	backups, err := list(dir)
 	if err != nil {
 		return nil, err
@@ -120,9 +121,9 @@ func newestSet(dir string) (fsm.BackupSet, error) {
 	if len(backups) == 0 {
 		return nil, fmt.Errorf("%s has no backup from 'parley admin backup --dir': name another directory, or a file", dir)
 	}
-	set, err := fsm.FindBackupSet(backups[len(backups)-1].path)
+	set, err := backupfile.FindSet(backups[len(backups)-1].path)
 	if err == nil {
-		_, err = set.Check()
+		_, err = fsm.CheckBackup(set)
 	}
 	if err == nil {
 		return set, nil

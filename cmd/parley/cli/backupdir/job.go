@@ -13,6 +13,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/fsm/backupfile"
 	"github.com/parley-chat/parley/internal/disk"
 	"github.com/parley-chat/parley/node/files"
 )
@@ -34,7 +35,7 @@ type Job struct {
 	Origin func() (fsm.BackupOrigin, error)
 	// Fetch writes a backup to w, an incremental one unless base is zero. It adds the files of its
 	// messages to filesDir, and returns the amount of those that no node has.
-	Fetch func(w io.Writer, base fsm.BackupSummary, filesDir string) (lost files.Amount, err error)
+	Fetch func(w io.Writer, base backupfile.Summary, filesDir string) (lost files.Amount, err error)
 
 	Progress func(step string) // is told what Run begins to do
 	Warn     func(text string) // is told of faults that do not affect the new backup
@@ -101,9 +102,9 @@ func ownBackups(backups []backup, origin fsm.BackupOrigin) []backup {
 
 // base is what an incremental backup builds on.
 type base struct {
-	set     fsm.BackupSet
-	summary fsm.BackupSummary // of the newest backup in set
-	written time.Time         // modification time of that backup
+	set     backupfile.Set
+	summary backupfile.Summary // of the newest backup in set
+	written time.Time          // modification time of that backup
 }
 
 func readBase(path string) (b base, err error) {
@@ -112,10 +113,10 @@ func readBase(path string) (b base, err error) {
 		return b, err
 	}
 	b.written = info.ModTime()
-	if b.set, err = fsm.FindBackupSet(path); err != nil {
+	if b.set, err = backupfile.FindSet(path); err != nil {
 		return b, err
 	}
-	b.summary, err = b.set.Check()
+	b.summary, err = fsm.CheckBackup(b.set)
 	return b, err
 }
 
@@ -173,7 +174,7 @@ func (j Job) add(b backup, on base) (Result, error) {
 		return Result{}, err
 	}
 	j.Progress("verifying the backup")
-	if _, err := append(on.set, part).Verify(func(parley.Message) {}); err != nil {
+	if _, err := fsm.VerifyBackup(append(on.set, part), func(parley.Message) {}); err != nil {
 		return Result{}, fmt.Errorf("the new backup cannot be restored, and was discarded: %w", err)
 	}
 	path := filepath.Join(j.Dir, b.name())

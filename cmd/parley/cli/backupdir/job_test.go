@@ -18,6 +18,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/fsm/backupfile"
 	"github.com/parley-chat/parley/node/files"
 )
 
@@ -44,7 +45,7 @@ func newCluster(t *testing.T, server string) *cluster {
 		Dir:    filepath.Join(t.TempDir(), "backup"),
 		Keep:   3 * day,
 		Origin: func() (fsm.BackupOrigin, error) { return c.origin, nil },
-		Fetch: func(w io.Writer, base fsm.BackupSummary, _ string) (files.Amount, error) {
+		Fetch: func(w io.Writer, base backupfile.Summary, _ string) (files.Amount, error) {
 			return files.Amount{}, state.Backup(w, base, nil)
 		},
 		Progress: func(string) {},
@@ -75,7 +76,7 @@ func (c *cluster) usersIn(path string) uint64 {
 	c.t.Helper()
 	selected, err := Select([]string{path})
 	c.must(err)
-	info, err := selected.Set.Verify(func(parley.Message) {})
+	info, err := fsm.VerifyBackup(selected.Set, func(parley.Message) {})
 	c.must(err)
 	return info.Users
 }
@@ -301,7 +302,7 @@ func TestFailedRunChangesNothing(t *testing.T) {
 	for want, fetchErr := range map[string]error{"no space left": syscall.ENOSPC, "was discarded": nil} {
 		job := c.job
 		job.Keep = 0
-		job.Fetch = func(w io.Writer, _ fsm.BackupSummary, _ string) (files.Amount, error) {
+		job.Fetch = func(w io.Writer, _ backupfile.Summary, _ string) (files.Amount, error) {
 			_, err := io.WriteString(w, "half a backup")
 			return files.Amount{}, errors.Join(err, fetchErr)
 		}

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/fsm/backupfile"
 	"github.com/parley-chat/parley/node/files"
 )
 
@@ -16,7 +16,7 @@ func TestSecondRunAtOnceIsRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "aaaaaaaa")
 	second := c.job
-	c.job.Fetch = func(w io.Writer, base fsm.BackupSummary, filesDir string) (files.Amount, error) {
+	c.job.Fetch = func(w io.Writer, base backupfile.Summary, filesDir string) (files.Amount, error) {
 		_, err := second.Run(t.Context())
 		wantError(t, err, "is in use by another process")
 		return second.Fetch(w, base, filesDir)

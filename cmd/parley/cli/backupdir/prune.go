@@ -13,6 +13,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/fsm/backupfile"
 	"github.com/parley-chat/parley/internal/disk"
 	"github.com/parley-chat/parley/node/files"
 )
@@ -100,7 +101,7 @@ func readOthers(dir string, own []backup) (others []contents, err error) {
 			continue
 		}
 		var c contents
-		_, err := fsm.PeekBackup(path) // refuses directories and pipes
+		_, err := backupfile.Peek(path) // refuses directories and pipes
 		if err == nil {
 			c, err = readContents(path)
 		}
@@ -116,7 +117,7 @@ func readOthers(dir string, own []backup) (others []contents, err error) {
 
 // withoutBases returns the expired backups that none of the others needs for a restore, newest first.
 func (j Job) withoutBases(expired []backup, others []contents, found findings) (unneeded []backup) {
-	neededBy := make(map[checksum]string) // the path of one of the others
+	neededBy := make(map[backupfile.Sum]string) // the path of one of the others
 	for _, c := range others {
 		neededBy[c.base] = c.path
 	}
@@ -126,7 +127,7 @@ func (j Job) withoutBases(expired []backup, others []contents, found findings) (
 	for _, b := range slices.Backward(expired) {
 		c := found.contents[b.path]
 		other, needed := neededBy[c.sum]
-		if !needed || c.sum == (checksum{}) { // a damaged backup has no sum
+		if !needed || c.sum == (backupfile.Sum{}) { // a damaged backup has no sum
 			unneeded = append(unneeded, b)
 			continue
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/fsm/backupfile"
 )
 
 var errNoBase = errors.New("a backup that it is based on is missing or damaged")
@@ -16,14 +17,11 @@ type findings struct {
 	contents map[string]contents // by path
 }
 
-// checksum identifies a backup file.
-type checksum = [32]byte
-
 // contents is what pruning must know about a backup.
 type contents struct {
 	path      string
-	sum, base checksum      // base is zero for a full backup
-	files     []parley.File // see [fsm.FilesOfBackup]
+	sum, base backupfile.Sum // base is zero for a full backup
+	files     []parley.File  // see [fsm.FilesOfBackup]
 }
 
 // readContents reads a backup in full. After an error, the result has only the path.
@@ -38,7 +36,7 @@ func readContents(path string) (contents, error) {
 // survey verifies the checksums and bases of backups, which must be sorted oldest first.
 func survey(backups []backup) findings {
 	found := findings{faults: make(map[string]error), contents: make(map[string]contents)}
-	restorable := map[checksum]bool{{}: true} // a full backup needs no base
+	restorable := map[backupfile.Sum]bool{{}: true} // a full backup needs no base
 	for _, b := range backups {
 		c, err := readContents(b.path)
 		found.contents[b.path] = c
