@@ -117,7 +117,7 @@ model-files: ## search 20,000 random schedules for one that loses a file; SEED=n
 
 .PHONY: model-urgent
 model-urgent: ## search 2,000 random schedules for an urgent message that ends in silence, or whose report lies; SEED=n is the first seed
-	cd node/push && $(GO) test -run '^TestUrgentSearch$$' -count=1 -v -timeout 60m -schedules 2000 -seed $(SEED)
+	cd node/internal/push && $(GO) test -run '^TestUrgentSearch$$' -count=1 -v -timeout 60m -schedules 2000 -seed $(SEED)
 
 # ROW is an alias of SCENARIO.
 .PHONY: matrix

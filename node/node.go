@@ -43,8 +43,8 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 	"github.com/parley-chat/parley/node/files"
 	"github.com/parley-chat/parley/node/internal/link"
+	"github.com/parley-chat/parley/node/internal/push"
 	"github.com/parley-chat/parley/node/internal/store"
-	"github.com/parley-chat/parley/node/push"
 )
 
 // ErrDamaged is wrapped by every error that reports corruption in the data directory.

@@ -74,7 +74,7 @@ async function getPage(event) {
 /* Notifications */
 
 /**
- * @typedef {object} Push what node/push sends
+ * @typedef {object} Push what node/internal/push sends
  * @property {string} title
  * @property {string} body
  * @property {string} tag the ID of the message

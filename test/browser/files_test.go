@@ -110,8 +110,8 @@ func TestWebClientFiles(t *testing.T) {
 	harness.MustDo(t, s, parley.SetRole{Room: "#lobby", By: "Cy", Role: parley.RoomMember})
 	cy := harness.NewClientWith(t, client.Config{Servers: c.Servers(), Credentials: client.Static(parley.Credentials{User: "Cy"})})
 	for _, format := range []string{"jpg", "gimp.png", "motion.jpg"} {
-		photo, _ := os.ReadFile("../../cmd/parley/cli/photo/testdata/place." + format)
-		want, _ := os.ReadFile("../../cmd/parley/cli/photo/testdata/without." + format)
+		photo, _ := os.ReadFile("../../cmd/parley/cli/internal/photo/testdata/place." + format)
+		want, _ := os.ReadFile("../../cmd/parley/cli/internal/photo/testdata/without." + format)
 		ann.attachAndSend("paste", "photo."+format, fmt.Sprintf("Uint8Array.from(atob(%q), c => c.charCodeAt())", base64.StdEncoding.EncodeToString(photo)), "")
 		ann.sees("#log .msg:last-child:not(.sending)", "photo."+format)
 		ann.sees("#log .msg:last-child", "Sent without its GPS location.")

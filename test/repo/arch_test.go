@@ -70,15 +70,15 @@ func TestImports(t *testing.T) {
 func TestImportsCanFail(t *testing.T) {
 	for _, c := range []struct{ name, imported string }{
 		{"api/parley", "example.org/x"},
-		{"api/parley", module + "/internal/pause"},        // upwards
-		{"internal/fair", module + "/fsm"},                // upwards
-		{"wire/mux", module + "/client"},                  // upwards
-		{"node", module + "/cmd/parley/server"},           // upwards
-		{"cmd/parley/server", module + "/test/lab/netns"}, // upwards
-		{"wire", module + "/fsm"},                         // sideways
-		{"client", module + "/node"},                      // sideways
-		{"node/push", module + "/transport/auth"},         // sideways
-		{"wire", module + "/unknown"},                     // nowhere
+		{"api/parley", module + "/internal/pause"},         // upwards
+		{"internal/fair", module + "/fsm"},                 // upwards
+		{"wire/mux", module + "/client"},                   // upwards
+		{"node", module + "/cmd/parley/server"},            // upwards
+		{"cmd/parley/server", module + "/test/lab/netns"},  // upwards
+		{"wire", module + "/fsm"},                          // sideways
+		{"client", module + "/node"},                       // sideways
+		{"node/internal/push", module + "/transport/auth"}, // sideways
+		{"wire", module + "/unknown"},                      // nowhere
 		{"transport/classic", module + "/wire/mux"},
 		{"transport/classic", module + "/node"},
 		{"transport/rpc", module + "/wire"},

@@ -1,4 +1,4 @@
-// Blanks the GPS location in Exif, XMP and the tags of videos. It is a copy of Go's cmd/parley/cli/photo, whose comments
+// Blanks the GPS location in Exif, XMP and the tags of videos. It is a copy of Go's package photo, whose comments
 // describe the formats.
 
 /** The name of an XMP property with location data. Older drones omit the "GPS" prefix. */

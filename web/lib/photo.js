@@ -1,4 +1,4 @@
-// Strips the GPS location from photos and videos, with the same results as Go's cmd/parley/cli/photo. It changes nothing
+// Strips the GPS location from photos and videos, with the same results as Go's package photo. It changes nothing
 // else, so an image keeps its quality and orientation.
 
 import { bytesToText, locationProperty, viewOf, wipeLocation } from './exif.js';

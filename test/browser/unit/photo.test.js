@@ -8,7 +8,7 @@ async function strip(bytes) {
   return { bytes: Uint8Array.from(parts.flatMap(part => [...part])), found };
 }
 
-for (const file of await listFiles('cmd/parley/cli/photo/testdata', /^place\./)) {
+for (const file of await listFiles('cmd/parley/cli/internal/photo/testdata', /^place\./)) {
   const name = file.split('/').at(-1);
   const image = await readBytes(file);
 
@@ -27,7 +27,7 @@ for (const file of await listFiles('cmd/parley/cli/photo/testdata', /^place\./))
   });
 }
 
-for (const file of await listFiles('cmd/parley/cli/photo/testdata', /^(without|unplaced)\./)) {
+for (const file of await listFiles('cmd/parley/cli/internal/photo/testdata', /^(without|unplaced)\./)) {
   test(`${file.split('/').at(-1)} stays as it is`, async () => {
     const bytes = await readBytes(file);
     equal(await strip(bytes), { bytes, found: false });
@@ -35,12 +35,12 @@ for (const file of await listFiles('cmd/parley/cli/photo/testdata', /^(without|u
 }
 
 test('a location is found at the end of a long video', async () => {
-  const video = await readBytes('cmd/parley/cli/photo/testdata/place.mov');
+  const video = await readBytes('cmd/parley/cli/internal/photo/testdata/place.mov');
   const bytes = new Uint8Array(65 << 20);
   bytes.set(video.subarray(0, 12));
   bytes.set(video, bytes.length - video.length);
   const { parts } = await stripLocation(bytes);
-  equal(parts[0].slice(-video.length), await readBytes('cmd/parley/cli/photo/testdata/without.mov'));
+  equal(parts[0].slice(-video.length), await readBytes('cmd/parley/cli/internal/photo/testdata/without.mov'));
 });
 
 // In quadratic time, each of these would exceed the time limit of a test.

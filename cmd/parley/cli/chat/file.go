@@ -17,7 +17,7 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/cmd/parley/cli/photo"
+	"github.com/parley-chat/parley/cmd/parley/cli/internal/photo"
 )
 
 // draft is a message to send, with an optional file to attach.
