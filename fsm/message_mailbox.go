@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/fifo"
 )
 
 // directory is a hash table of all mailboxes, keyed by folded name. There can be millions, and the
@@ -15,11 +16,11 @@ import (
 // pointers: they refer to each other by slot number, and to their names by offset. See ADR 61.
 type directory struct {
 	blocks    []*mailboxBlock
-	allocated uint32                    // number of slots handed out so far, whether in use or free
-	free      []uint32                  // slots of deleted mailboxes, for reuse
-	index     map[uint32]uint32         // from the hash of a folded name to the first slot of its chain, plus 1
-	queues    map[uint32]*queue[uint64] // by slot: the message positions of mailboxes that have spilled
-	hash      func(name string) uint32  // replaced by tests to force collisions
+	allocated uint32                         // number of slots handed out so far, whether in use or free
+	free      []uint32                       // slots of deleted mailboxes, for reuse
+	index     map[uint32]uint32              // from the hash of a folded name to the first slot of its chain, plus 1
+	queues    map[uint32]*fifo.Queue[uint64] // by slot: the message positions of mailboxes that have spilled
+	hash      func(name string) uint32       // replaced by tests to force collisions
 
 	historySlots map[parley.Incarnation]uint32 // the slots of rooms and DM histories, by incarnation
 }
@@ -55,7 +56,7 @@ func newDirectory() *directory {
 	seed := maphash.MakeSeed()
 	return &directory{
 		index:  make(map[uint32]uint32),
-		queues: make(map[uint32]*queue[uint64]),
+		queues: make(map[uint32]*fifo.Queue[uint64]),
 		hash:   func(name string) uint32 { return uint32(maphash.String(seed, name)) },
 
 		historySlots: make(map[parley.Incarnation]uint32),
@@ -191,7 +192,7 @@ func (b *mailboxBlock) clear(box *mailbox) {
 // position returns the log position of a mailbox's i-th message, counted from the oldest.
 func (t *directory) position(box *mailbox, i int) uint64 {
 	if box.spilled {
-		return *t.queues[box.slot].at(i)
+		return *t.queues[box.slot].At(i)
 	}
 	return box.inline[i]
 }
@@ -213,13 +214,13 @@ func (t *directory) has(box *mailbox, pos uint64) bool {
 func (t *directory) push(box *mailbox, pos uint64) {
 	switch n := int(box.inlineCount); {
 	case box.spilled:
-		t.queues[box.slot].push(pos)
+		t.queues[box.slot].Push(pos)
 	case n < len(box.inline):
 		box.inline[n] = pos
 		box.inlineCount++
 	default:
 		positions := append(make([]uint64, 0, 8), box.inline[:]...)
-		t.queues[box.slot] = &queue[uint64]{buf: append(positions, pos)}
+		t.queues[box.slot] = fifo.Of(append(positions, pos))
 		box.inlineCount, box.spilled = 0, true
 	}
 }
@@ -231,12 +232,12 @@ func (t *directory) drop(box *mailbox, n int) {
 		return
 	}
 	q := t.queues[box.slot]
-	q.drop(n)
-	if q.len() > len(box.inline) {
-		q.shrink()
+	q.Drop(n)
+	if q.Len() > len(box.inline) {
+		q.Shrink()
 		return
 	}
-	box.inlineCount, box.spilled = uint8(copy(box.inline[:], q.all())), false
+	box.inlineCount, box.spilled = uint8(copy(box.inline[:], q.All())), false
 	delete(t.queues, box.slot)
 }
 

@@ -119,8 +119,8 @@ func TestPositions(t *testing.T) {
 		if pos%7 == 0 && !slices.Equal(positionsOf(table, box), mine) {
 			t.Fatalf("%v, want %v", positionsOf(table, box), mine)
 		}
-		if q := table.queues[box.slot]; q != nil && cap(q.buf) > 64+16*len(mine) {
-			t.Fatalf("memory for %d positions, there are %d", cap(q.buf), len(mine))
+		if q := table.queues[box.slot]; q != nil && q.Cap() > 64+16*len(mine) {
+			t.Fatalf("memory for %d positions, there are %d", q.Cap(), len(mine))
 		}
 	}
 	if n := len(table.queues); n > len(boxes) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/fifo"
 )
 
 // unreadIndex summarizes the messages of one room or DM history, so that a query can count the
@@ -19,8 +20,8 @@ import (
 type unreadIndex struct {
 	// summaries runs parallel to the mailbox's messages, but can be shorter. The missing ones are 0,
 	// so a DM history that has only plain texts needs no index.
-	summaries queue[summary]
-	mentions  queue[mention] // in log order
+	summaries fifo.Queue[summary]
+	mentions  fifo.Queue[mention] // in log order
 }
 
 // summary describes one stored message: the userID of its author, and the flags below. 0 is a text
@@ -79,18 +80,18 @@ func (box *mailbox) indexOf(n shortNumber) int { return int(int32(n - box.shortN
 
 // summaryAt returns the summary of the mailbox's i-th message. x may be nil.
 func (x *unreadIndex) summaryAt(i int) summary {
-	if x == nil || i >= x.summaries.len() {
+	if x == nil || i >= x.summaries.Len() {
 		return 0
 	}
-	return *x.summaries.at(i)
+	return *x.summaries.At(i)
 }
 
 // addFlags sets bits in the summary of the mailbox's i-th message.
 func (x *unreadIndex) addFlags(i int, flags summary) {
-	for x.summaries.len() <= i {
-		x.summaries.push(0)
+	for x.summaries.Len() <= i {
+		x.summaries.Push(0)
 	}
-	*x.summaries.at(i) |= flags
+	*x.summaries.At(i) |= flags
 }
 
 // histories indexes the messages of all rooms and DM histories. It refers to the maps of a state,
@@ -177,7 +178,7 @@ func (h histories) addUnread(box *mailbox, header *messageHeader, attrs parley.A
 		} else if kept, ok := findMention(earlier, user); ok {
 			m.counted = kept.counted
 		}
-		x.mentions.push(m)
+		x.mentions.Push(m)
 	}
 }
 
@@ -207,7 +208,7 @@ func findMention(mentions []mention, user userID) (mention, bool) {
 
 // mentionsOf returns a copy of the mentions of a mailbox's i-th message.
 func (x *unreadIndex) mentionsOf(box *mailbox, i int) []mention {
-	return slices.Clone(x.mentions.all()[x.mentionsAmongFirst(box, i):x.mentionsAmongFirst(box, i+1)])
+	return slices.Clone(x.mentions.All()[x.mentionsAmongFirst(box, i):x.mentionsAmongFirst(box, i+1)])
 }
 
 // supersede makes all versions of a message obsolete, because it has a new edit. If again is true, the
@@ -255,19 +256,19 @@ func (h histories) trimUnread(box *mailbox, n int) {
 	if x == nil || n == 0 {
 		return
 	}
-	if n >= x.summaries.len() {
+	if n >= x.summaries.Len() {
 		delete(h.unread, box.incarnation)
 		return
 	}
-	x.summaries.drop(n)
-	x.summaries.shrink()
-	x.mentions.drop(x.mentionsAmongFirst(box, n))
-	x.mentions.shrink()
+	x.summaries.Drop(n)
+	x.summaries.Shrink()
+	x.mentions.Drop(x.mentionsAmongFirst(box, n))
+	x.mentions.Shrink()
 }
 
 // mentionsAmongFirst returns how many mentions the n oldest messages of a mailbox have.
 func (x *unreadIndex) mentionsAmongFirst(box *mailbox, n int) int {
-	return sort.Search(x.mentions.len(), func(k int) bool { return box.indexOf(x.mentions.at(k).version) >= n })
+	return sort.Search(x.mentions.Len(), func(k int) bool { return box.indexOf(x.mentions.At(k).version) >= n })
 }
 
 // unreadView is a range of the messages in a room or a DM history, as one user reads them. It is
@@ -307,7 +308,7 @@ func (v *unreadView) firstMention() parley.MessageID {
 	}
 	var id parley.MessageID
 	end := v.end
-	for _, m := range v.index.mentions.all()[v.index.mentionsAmongFirst(v.box, v.start):] {
+	for _, m := range v.index.mentions.All()[v.index.mentionsAmongFirst(v.box, v.start):] {
 		if m.user != v.reader && m.user != allUsers {
 			continue
 		}

@@ -212,7 +212,7 @@ func (c *chatter) check(f *FSM, when string) {
 	}
 	for incarnation, x := range f.st.unreadIndexes {
 		box := f.st.directory.history(incarnation)
-		if box == nil || x.summaries.len() > int(box.count()) || x.mentionsAmongFirst(box, 0) > 0 {
+		if box == nil || x.summaries.Len() > int(box.count()) || x.mentionsAmongFirst(box, 0) > 0 {
 			c.t.Fatalf("%s: the index of mailbox %v has messages that are not retained", when, incarnation)
 		}
 	}
@@ -302,7 +302,7 @@ func TestMentionsCountAgainstTheLimitOfARoom(t *testing.T) {
 	l.setLimits(Limits{MailboxBytes: limit})
 	l.flood(500, parley.Send{From: "ann", To: "#ops", Body: mentionMany(l)})
 	x := l.f.st.unreadIndexes[l.f.st.directory.get("#ops").incarnation]
-	if n := x.mentions.len(); n == 0 || n > limit/costMention {
+	if n := x.mentions.Len(); n == 0 || n > limit/costMention {
 		t.Errorf("the index has %d mentions, want at most %d", n, limit/costMention)
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm/backupfile"
 	"github.com/parley-chat/parley/fsm/internal/checkpoint"
+	"github.com/parley-chat/parley/fsm/internal/fifo"
 )
 
 // filler gives every field of a value, exported or not, a value that is not zero. Numbers and texts
@@ -34,6 +35,8 @@ func (f *filler) fill(v reflect.Value) {
 	case v.Type() == reflect.TypeFor[time.Time]():
 		v.Set(reflect.ValueOf(epoch.Add(time.Duration(n))))
 	case v.Type() == reflect.TypeFor[*list.Element](): // a recursive type, which is never stored
+	case v.Type() == reflect.TypeFor[fifo.Queue[reply]](): // only its elements are stored
+		f.fill(v.FieldByName("buf"))
 	case v.CanInt():
 		v.SetInt(n)
 	case v.CanUint():
@@ -98,7 +101,7 @@ var recordExamples = []recordExample{
 
 	exampleOf(checkpoint.Sessions, "", func(st *state, s *session) {
 		s.id = sessionID(1, 1)
-		s.delta, s.replies.head = 0, 0 // only in memory
+		s.delta = 0 // only in memory
 		st.sessions[s.id], st.active.sessions[s.id] = s, s
 	}, func(st *state) session {
 		s := *st.sessions[sessionID(1, 1)]

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/fsm/internal/fifo"
 )
 
 // sessionWindow is the maximum number of replies that a session keeps for retries. A client frees
@@ -19,20 +20,20 @@ const sessionWindow = 4096
 // not have received, so that a retry gets the same reply and takes effect only once.
 type session struct {
 	id         parley.SessionID
-	answered   uint64        // the client has received the replies up to this sequence number
-	lastUsed   uint64        // position of the session's latest command
-	owner      uint64        // who opened the session: a user's incarnation, ownerRoot, or 0 if anonymous
-	delta      uint64        // number of the delta that owns this copy; a later delta must clone it
-	lruElement *list.Element // the session's entry in the LRU list of its class
-	replies    queue[reply]  // replies to the commands after answered, in sequence order
+	answered   uint64            // the client has received the replies up to this sequence number
+	lastUsed   uint64            // position of the session's latest command
+	owner      uint64            // who opened the session: a user's incarnation, ownerRoot, or 0 if anonymous
+	delta      uint64            // number of the delta that owns this copy; a later delta must clone it
+	lruElement *list.Element     // the session's entry in the LRU list of its class
+	replies    fifo.Queue[reply] // replies to the commands after answered, in sequence order
 }
 
 // last returns the sequence number of the session's last applied command.
-func (s *session) last() uint64 { return s.answered + uint64(s.replies.len()) }
+func (s *session) last() uint64 { return s.answered + uint64(s.replies.Len()) }
 
 // cost estimates the session's memory in bytes. It must be the same on all nodes, because it
 // decides which sessions are evicted.
-func (s *session) cost() uint64 { return costSession + costReply*uint64(s.replies.len()) }
+func (s *session) cost() uint64 { return costSession + costReply*uint64(s.replies.Len()) }
 
 // Each class of clients has its own memory quota for sessions. When that is exceeded, the class's
 // least recently used session is evicted. So a new session is never refused, and anonymous clients
@@ -89,7 +90,7 @@ func applyInSession(st *state, o *op) reply {
 		return reply{code: parley.CodeForgotten}
 	case o.seq <= last:
 		st.touchSession(s, o.pos)
-		return *s.replies.at(int(o.seq - s.answered - 1))
+		return *s.replies.At(int(o.seq - s.answered - 1))
 	case o.seq > last+1:
 		return refusedOutOfOrder.withValue(last)
 	case o.seq > s.answered+sessionWindow:
@@ -148,7 +149,7 @@ func (st *state) mutableSession(id parley.SessionID) *session {
 		return s
 	}
 	c := *s
-	c.replies = s.replies.clone()
+	c.replies = s.replies.Clone()
 	c.lruElement.Value = &c
 	st.putSession(&c)
 	return &c
@@ -191,8 +192,8 @@ func (st *state) dropAnsweredReplies(s *session, answered uint64) {
 	if answered <= s.answered {
 		return
 	}
-	n := min(answered-s.answered, uint64(s.replies.len()))
-	s.replies.drop(int(n))
+	n := min(answered-s.answered, uint64(s.replies.Len()))
+	s.replies.Drop(int(n))
 	s.answered = answered
 	st.classes[classOf(s.owner)].bytes -= costReply * n
 	st.active.bytes -= costReply * int64(n)
@@ -201,7 +202,7 @@ func (st *state) dropAnsweredReplies(s *session, answered uint64) {
 // storeReply remembers the reply to a session's next command, for retries. The session must come
 // from mutableSession, or be new.
 func (st *state) storeReply(s *session, p reply) {
-	s.replies.push(p)
+	s.replies.Push(p)
 	st.classes[classOf(s.owner)].bytes += costReply
 	st.active.bytes += costReply
 }
@@ -211,9 +212,9 @@ func compareIDs(a, b parley.SessionID) int { return bytes.Compare(a[:], b[:]) }
 func (s *session) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, s.answered)
 	dst = binary.AppendUvarint(dst, s.lastUsed)
-	dst = binary.AppendUvarint(dst, uint64(s.replies.len()))
-	for i := range s.replies.len() {
-		p := s.replies.at(i)
+	dst = binary.AppendUvarint(dst, uint64(s.replies.Len()))
+	for i := range s.replies.Len() {
+		p := s.replies.At(i)
 		dst = binary.AppendUvarint(dst, uint64(p.code))
 		dst = append(dst, byte(p.reason))
 		dst = binary.AppendUvarint(dst, p.value)
@@ -241,7 +242,7 @@ func readSession(key, payload []byte) (s *session, ok bool) {
 	r := reader{s: string(payload)}
 	s.answered, s.lastUsed = r.uvarint(), r.uvarint()
 	for range r.uvarintAtMost(sessionWindow) {
-		s.replies.push(reply{
+		s.replies.Push(reply{
 			code: parley.Code(r.uvarintAtMost(1<<16 - 1)), reason: reason(r.byte()),
 			value: r.uvarint(), size: uint32(r.uvarintAtMost(1<<32 - 1)),
 		})
