@@ -30,7 +30,7 @@ func Peek(path string) (s Summary, err error) {
 	}
 	smallest := int64(len(backupMagic) + binary.Size(s.Head) + len(s.Sum))
 	if !info.Mode().IsRegular() || info.Size() < smallest { // opening a named pipe would block
-		return s, fmt.Errorf("%s: %w: this is no backup", path, disk.ErrDamaged)
+		return s, fmt.Errorf("%s: %w: this is not a Parley backup file", path, disk.ErrDamaged)
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -104,7 +104,7 @@ func readBackupHeader(r io.Reader) (h Header, err error) {
 		return h, err
 	}
 	if string(magic) != backupMagic {
-		return h, fmt.Errorf("%w: this is no backup: it does not begin with %q", disk.ErrDamaged, backupMagic)
+		return h, fmt.Errorf("%w: this is not a Parley backup file: it does not begin with %q", disk.ErrDamaged, backupMagic)
 	}
 	err = binary.Read(r, binary.BigEndian, &h)
 	return h, err

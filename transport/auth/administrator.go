@@ -7,7 +7,7 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 )
 
-// admitAdministrator refuses a user who is no administrator, and applies the rate limit to one who is. The
+// admitAdministrator refuses a user who is not an administrator, and applies the rate limit to one who is. The
 // state machine checks the role again. This check keeps other users from writing to the audit log, and the
 // rate limit keeps an administrator from flooding it.
 func (s *service) admitAdministrator(ctx context.Context) (parley.Result, error) {

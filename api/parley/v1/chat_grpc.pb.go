@@ -295,12 +295,12 @@ type ChatServiceClient interface {
 	RevokeInvitation(ctx context.Context, in *RevokeInvitationRequest, opts ...grpc.CallOption) (*RevokeInvitationResponse, error)
 	// ListAccounts returns the state of users' accounts, sorted as by ListUsers. Error: BAD_PATTERN.
 	ListAccounts(ctx context.Context, in *ListAccountsRequest, opts ...grpc.CallOption) (*ListAccountsResponse, error)
-	// SetDisabled disables or enables a user who is no administrator. Error: NO_SUCH_USER.
+	// SetDisabled disables or enables a user who is not an administrator. Error: NO_SUCH_USER.
 	SetDisabled(ctx context.Context, in *SetDisabledRequest, opts ...grpc.CallOption) (*SetDisabledResponse, error)
 	// EnableBrowserPush lets the cluster send notifications to the push services of the known browsers.
 	EnableBrowserPush(ctx context.Context, in *EnableBrowserPushRequest, opts ...grpc.CallOption) (*EnableBrowserPushResponse, error)
 	// CreateResetLink returns, once, a code with which ResetPassword sets the password of a user who
-	// is no administrator. It replaces that user's previous code.
+	// is not an administrator. It replaces that user's previous code.
 	// Errors: NO_SUCH_USER, TOO_MANY_INVITATIONS, BAD_REQUEST.
 	CreateResetLink(ctx context.Context, in *CreateResetLinkRequest, opts ...grpc.CallOption) (*CreateResetLinkResponse, error)
 	// ResetPassword uses the code of a reset link, and needs no login. It first notifies the user's
@@ -927,12 +927,12 @@ type ChatServiceServer interface {
 	RevokeInvitation(context.Context, *RevokeInvitationRequest) (*RevokeInvitationResponse, error)
 	// ListAccounts returns the state of users' accounts, sorted as by ListUsers. Error: BAD_PATTERN.
 	ListAccounts(context.Context, *ListAccountsRequest) (*ListAccountsResponse, error)
-	// SetDisabled disables or enables a user who is no administrator. Error: NO_SUCH_USER.
+	// SetDisabled disables or enables a user who is not an administrator. Error: NO_SUCH_USER.
 	SetDisabled(context.Context, *SetDisabledRequest) (*SetDisabledResponse, error)
 	// EnableBrowserPush lets the cluster send notifications to the push services of the known browsers.
 	EnableBrowserPush(context.Context, *EnableBrowserPushRequest) (*EnableBrowserPushResponse, error)
 	// CreateResetLink returns, once, a code with which ResetPassword sets the password of a user who
-	// is no administrator. It replaces that user's previous code.
+	// is not an administrator. It replaces that user's previous code.
 	// Errors: NO_SUCH_USER, TOO_MANY_INVITATIONS, BAD_REQUEST.
 	CreateResetLink(context.Context, *CreateResetLinkRequest) (*CreateResetLinkResponse, error)
 	// ResetPassword uses the code of a reset link, and needs no login. It first notifies the user's

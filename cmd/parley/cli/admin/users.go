@@ -127,7 +127,7 @@ func (r *adminCmd) demoteCmd() *cobra.Command {
 		Short: "Take the role from an administrator, which also ends their invitations and reset links",
 		Args:  cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAction(cmd, r, adminapi.DemoteUser, adminapi.UserName{User: args[0]}, r.showUser("%s is no administrator"))
+			return runAction(cmd, r, adminapi.DemoteUser, adminapi.UserName{User: args[0]}, r.showUser("%s is not an administrator"))
 		},
 	}
 }
