@@ -46,17 +46,31 @@ func handle[Request, Result any](
 	}}
 }
 
-// readRequest decodes the body of r. It refuses unknown fields, because an action that ignored a misspelled
-// option would report success without having done what was asked.
+// readRequest reads and decodes the body of r.
 func readRequest(w http.ResponseWriter, r *http.Request, request any) error {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxAdminRequest))
 	if err == nil {
-		decoder := json.NewDecoder(bytes.NewReader(body))
-		decoder.DisallowUnknownFields()
-		err = decoder.Decode(request)
+		err = decodeRequest(body, request)
 	}
 	if err != nil {
 		return parley.Errorf(parley.CodeBadRequest, "arguments: %v", err)
+	}
+	return nil
+}
+
+// decodeRequest refuses unknown fields and text after the object, because an action that ignored a misspelled
+// or misplaced option would report success without having done what was asked.
+func decodeRequest(body []byte, request any) error {
+	decoder := json.NewDecoder(bytes.NewReader(body))
+	decoder.DisallowUnknownFields()
+	switch err := decoder.Decode(request); {
+	case errors.Is(err, io.EOF):
+		return errors.New("the body is empty: send a JSON object, such as {}")
+	case err != nil:
+		return err
+	}
+	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
+		return errors.New("more text follows the JSON object: put all fields into one object")
 	}
 	return nil
 }

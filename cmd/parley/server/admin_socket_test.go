@@ -56,6 +56,10 @@ func TestAuditLineHasTheRequestWithoutItsSecret(t *testing.T) {
 	for body, want := range map[string]string{
 		`{"user":"ann","password":"hunter2"}`:               "msg=audit args.user=ann result=ok",
 		`{"user":"ann","password":"hunter2","revoke":true}`: "unknown field",
+		`{"user":"ann"},"password":"hunter2"}`:              "more text follows",
+		`{"user":"ann"}{"revoke_tokens":true}`:              "more text follows",
+		`{"user":"ann"}` + "\n":                             "result=ok",
+		"":                                                  "the body is empty",
 	} {
 		var log strings.Builder
 		request := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(body))
