@@ -266,7 +266,7 @@ func (c *replaceSecretsCmd) apply(st *state, _ origin) reply {
 		return reply{}
 	}
 	st.ExposedAt = 0
-	st.ticketKey = c.TicketKey
+	st.putTicketKey(c.TicketKey)
 	st.exposeCertificates()
 	return reply{}
 }

@@ -4,6 +4,9 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"maps"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,13 +19,15 @@ import (
 // epoch is when the tests' clocks start.
 var epoch = time.Date(2024, 5, 1, 12, 0, 0, 0, time.UTC)
 
-// start opens an FSM that is closed when the test ends. By default, a fatal error fails the test.
+// start opens an FSM that is closed when the test ends. By default, a fatal error fails the test, and so
+// does a change that the last checkpoint lacks.
 func start(t testing.TB, cfg Config) *FSM {
 	t.Helper()
 	if cfg.Dir == "" {
 		cfg.Dir = t.TempDir()
 	}
-	if cfg.Fatal == nil {
+	expectsFailure := cfg.Fatal != nil
+	if !expectsFailure {
 		cfg.Fatal = func(err error) { t.Errorf("fatal: %v", err) }
 	}
 	f, err := Open(cfg)
@@ -30,11 +35,59 @@ func start(t testing.TB, cfg Config) *FSM {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := f.Close(); err != nil && f.Err() == ErrClosed {
+		wasRunning := f.Err() == nil
+		err := f.Close()
+		if err != nil && f.Err() == ErrClosed {
 			t.Errorf("close: %v", err)
+		}
+		if err == nil && wasRunning && !expectsFailure {
+			checkChangesAreStored(t, f)
 		}
 	})
 	return f
+}
+
+// checkChangesAreStored compares the memory of a closed FSM with its checkpoint. They differ if a command
+// has changed a field without writing its record. Digests cannot show that, because they cover only records.
+func checkChangesAreStored(t testing.TB, f *FSM) {
+	t.Helper()
+	loaded, err := verify(f.path, f.cfg.Logger)
+	if err != nil {
+		t.Errorf("a restart would fail: %v", err)
+		return
+	}
+	before, after := storedParts(&f.st.contents), storedParts(loaded)
+	all := maps.Clone(before)
+	maps.Copy(all, after)
+	for part := range all {
+		if !reflect.DeepEqual(before[part], after[part]) {
+			t.Errorf("a restart would change the %s\nbefore: %+v\nafter:  %+v", part, before[part], after[part])
+		}
+	}
+}
+
+// storedParts returns the parts of the contents that commands must store explicitly, by name.
+func storedParts(c *contents) map[string]any {
+	parts := map[string]any{
+		"ticket key":   c.ticketKey,
+		"push key":     c.pushKey,
+		"certificates": c.certificates,
+		"nodes":        c.nodes,
+		"links":        c.links,
+		"SSO state":    c.sso,
+		"rooms":        c.rooms,
+		"profiles":     c.profiles,
+		"deliveries":   c.deliveries,
+	}
+	for room, alerts := range c.alerts.byRoom {
+		parts["alerts of "+room] = []byte(encodeRecord(alerts)) // the encoding makes nil and empty lists the same
+	}
+	for _, u := range slices.Concat(c.urgent, c.endedUrgent) {
+		stored := *u
+		stored.Revision = 0 // only in memory
+		parts["urgent message "+u.ID.String()] = stored
+	}
+	return parts
 }
 
 // entryOf encodes requests as one log entry.

@@ -323,6 +323,7 @@ func TestEveryRecordTypeHasBackupRuleAndExample(t *testing.T) {
 
 func TestRecordWithoutTypeIsNotBackedUp(t *testing.T) {
 	f := startChanged(t, func(st *state) { st.setRecord("?", "a secret") })
+	defer f.Close() // or start would verify the checkpoint
 	var backup bytes.Buffer
 	err := f.st.db.View(func(tx *bbolt.Tx) error { return writeBackup(&backup, f.path, tx, backupfile.Summary{}, nil) })
 	if !errors.Is(err, ErrDamaged) || strings.Contains(backup.String(), "a secret") {

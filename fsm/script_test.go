@@ -37,6 +37,7 @@ func TestScripts(t *testing.T) {
 				if err := s.f.Close(); err != nil {
 					t.Fatal(err)
 				}
+				checkChangesAreStored(t, s.f)
 			})
 		}
 	}
