@@ -13,7 +13,7 @@ import (
 //
 //   - A user exists exactly as long as the mailbox with the user's folded name does. Its incarnation tells
 //     the user from an earlier one of that name, whose credentials and roles never pass on.
-//   - Of a password, a token or an invitation, the log and the state have only a hash.
+//   - Of a password, a user's token or an invitation, the log and the state have only a hash.
 //   - A credential is checked again at the position of each command (authorize.go), and expires by the
 //     cluster's time. So no command can overtake a revocation, and all nodes decide alike.
 //   - Only a user without a login record can be used without logging in, and only while the policy is open.

@@ -16,7 +16,8 @@ import (
 //   - A message's ID is the position of its command in the log, so all readers see the same order.
 //   - A mailbox is a FIFO queue: it grows only at its end, and loses only its oldest messages.
 //   - A stored message changes only when it is redacted. An edit or a reaction is a message of its own.
-//   - A send is checked against all quotas before it is stored, so a refused message evicts no other.
+//   - A send is checked against all quotas before it is stored, so a refused message evicts no other. Only
+//     a send that stops an urgent message, and a few notices of the cluster, may exceed them.
 //   - The indexes of edits and unread messages are not stored. A node rebuilds them from the messages when
 //     it starts, so whatever they need must survive a redaction.
 

@@ -15,9 +15,10 @@ import (
 // cause one, its recipients, their devices, and its confirmation. See ADR 108. These invariants hold:
 //
 //   - An urgent message is open from when it is stored until endUrgent, even if its room evicts the text.
-//   - Whom it is meant for, and who can be reached, is derived from the state whenever it is needed
-//     (paging_recipients.go). The notifications, the escalation and the report therefore agree.
-//   - Only what the state cannot know is stored, by commands of the leader: what push services have
+//   - While it is open, its recipients and who can be reached are derived from the state whenever they are
+//     needed (paging_recipients.go). The notifications, the escalation and the report therefore agree.
+//     endUrgent stores the final report.
+//   - Commands of the leader record what the state cannot know by itself: what push services have
 //     accepted, who was using a client, and that the message has escalated.
 //   - The state machine sends nothing. The leader does, in package push, and a new leader continues from
 //     what its predecessor has recorded. So a notification may be repeated after an election.

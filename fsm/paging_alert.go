@@ -35,7 +35,9 @@ type webhookID struct {
 
 // trackedAlert is one outage of an alert. When the alert fires again, it has another start.
 type trackedAlert struct {
-	_ struct{} `cbor:",toarray"` // long lists do not repeat the field names
+	// As an array, it does not repeat the field names in long lists. But an array cannot omit a field, so a new
+	// one changes the stored format even with the tag omitzero.
+	_ struct{} `cbor:",toarray"`
 
 	Fingerprint uint64
 	StartsAt    int64 // as in parley.Alert

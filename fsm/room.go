@@ -17,7 +17,8 @@ import (
 //   - A room is an entry in state.rooms together with the mailbox of the same name, which holds its history.
 //   - state.joined lists a room for a user exactly if the user is a member of it, or is invited. A ban
 //     applies to a name, and so outlives its user.
-//   - Nobody becomes a member except by creating or joining the room. Others can only invite.
+//   - Nobody becomes a member except by creating or joining the room. Others can only invite. Registering with
+//     an invitation for an administrator counts as joining the lobby.
 //   - Whoever is on call is a member.
 //   - A room makes space only by dropping its own oldest messages, never those of another room.
 
