@@ -27,6 +27,10 @@ type token struct {
 	member  member // the creator's current or last membership in the room, without read marker
 }
 
+// expired reports whether the expiry time of a token or a link has passed. An expiry time of 0 never does.
+// loginIsValid checks this for each command. For logins and reads, transport/auth/token.go does.
+func expired(expires, now int64) bool { return expires != 0 && expires <= now }
+
 func (t *token) append(dst []byte) []byte {
 	dst = append(append(dst, t.hash[:]...), byte(t.scope))
 	dst = appendString(appendString(dst, t.room), t.label)

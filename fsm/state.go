@@ -183,9 +183,6 @@ func (st *state) endReadTx() {
 	}
 }
 
-// expired reports whether an expiry time has passed. An expiry time of 0 never does.
-func expired(expires, now int64) bool { return expires != 0 && expires <= now }
-
 // timeOf converts Unix nanoseconds to a time in UTC, and 0 to the zero time.
 func timeOf(ns int64) time.Time {
 	if ns == 0 {

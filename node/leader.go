@@ -42,7 +42,8 @@ func (l *leadership) whileCurrent(ctx context.Context) (context.Context, context
 }
 
 // Leadership returns the current leader, and a channel that is closed when that changes. It names
-// another node as the leader only once that node's client address is known.
+// another node as the leader only once that node's client address is known. A follower redirects
+// clients to that address in transport/framed/redirect.go.
 func (n *Node) Leadership() (parley.Leader, <-chan struct{}) {
 	l := n.leader.Load()
 	if !l.Self && l.Client == "" {

@@ -5,8 +5,8 @@
 //
 //	Raft                runs its own goroutines, on top of node/internal/store and node/internal/link
 //	proposer            batches commands into log entries, and delivers their results (propose.go)
-//	noticeSender        tells followers of a commit when no further entry does (notice.go)
-//	noticeReceiver      passes that on to a follower's Raft (notice.go)
+//	noticeSender        tells followers of a commit when no further entry does (commitnotice.go)
+//	noticeReceiver      passes that on to a follower's Raft (commitnotice.go)
 //	readRounds          finds the read index for linearizable queries (read.go)
 //	hub                 delivers new messages to watches (package watch)
 //	trackLeader         keeps track of who leads (leader.go)
