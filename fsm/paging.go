@@ -19,7 +19,7 @@ import (
 //     needed (paging_recipients.go). The notifications, the escalation and the report therefore agree.
 //     endUrgent stores the final report.
 //   - Commands of the leader record what the state cannot know by itself: what push services have
-//     accepted, who was using a client, and that the message has escalated.
+//     accepted, who was using a client, and that it is time to escalate or to end (package stopwatch).
 //   - The state machine sends nothing. The leader does, in package push, and a new leader continues from
 //     what its predecessor has recorded. So a notification may be repeated after an election.
 
@@ -213,17 +213,10 @@ func (st *state) abortUrgent(because string, match func(*urgentMessage) bool) {
 	}
 }
 
-// maxExpiredAtOnce limits how many urgent messages one command ends because of their age.
-const maxExpiredAtOnce = 256
-
-// expireUrgent ends the urgent messages that nobody has confirmed in time, each with a notice.
-func (st *state) expireUrgent() {
-	for range maxExpiredAtOnce {
-		if len(st.urgent) == 0 || st.urgent[0].Active(timeOf(st.now)) {
-			return
-		}
-		u := st.urgent[0]
-		st.endUrgent(u.ID, parley.Outcome{State: parley.UrgentUnconfirmed})
+// expireUrgent ends an urgent message that nobody has confirmed in time, with a notice.
+func (st *state) expireUrgent(id parley.MessageID) {
+	if u := st.openUrgentMessage(id); u != nil {
+		st.endUrgent(id, parley.Outcome{State: parley.UrgentUnconfirmed})
 		st.postUrgentNotice(u, fmt.Sprintf("was not confirmed within %d minutes, and notifies nobody any more",
 			parley.UrgentFor/time.Minute))
 	}

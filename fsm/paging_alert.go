@@ -134,11 +134,7 @@ func (st *state) trimAlerts(webhook webhookID, messages []*alertMessage, before 
 
 // isOpen reports whether a message is an open urgent message.
 func (st *state) isOpen(m *alertMessage) bool {
-	if len(m.Paged) == 0 {
-		return false
-	}
-	u := st.openUrgentMessage(m.id)
-	return u != nil && u.Active(timeOf(st.now))
+	return len(m.Paged) > 0 && st.openUrgentMessage(m.id) != nil
 }
 
 // forgetRemovedWebhooks forgets the alerts of the webhooks that a room no longer has.

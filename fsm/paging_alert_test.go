@@ -139,6 +139,7 @@ var alertCases = map[string]func(m *monitoring){
 	"a repeat pages again if nobody has confirmed": func(m *monitoring) {
 		m.post("g", "a,u,10,0", "down")
 		m.wait("31m")
+		m.line("lead")
 		m.post("g", "a,u,10,0", "down")
 		m.shows("continued: down, ended", "down, red, open")
 	},

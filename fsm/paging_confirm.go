@@ -149,7 +149,7 @@ func (c *confirmByLinkCmd) apply(st *state, from origin) reply {
 		return refusedBadConfirmLink
 	}
 	u := st.openUrgentMessage(id)
-	if u == nil || !u.Active(timeOf(st.now)) {
+	if u == nil {
 		return refusedUrgentMessageEnded
 	}
 	send := &sendCmd{to: u.To}

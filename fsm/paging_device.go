@@ -22,7 +22,7 @@ type deviceState struct {
 
 	FailingSince int64  // in Unix nanoseconds; 0 unless it is failing
 	Problem      string // why the last attempt failed, such as "404 Not Found"
-	RestsUntil   int64  // in Unix nanoseconds; the leader sends it nothing before then
+	RestsUntil   int64  // in Unix nanoseconds; when the rest after a refusal should end; 0 if it has none
 }
 
 const (
@@ -163,7 +163,7 @@ type Device struct {
 	Incarnation  parley.Incarnation // of its owner
 	FailingSince time.Time          // zero unless it is failing
 	Problem      string             // why it is failing
-	RestsUntil   time.Time          // it gets no notification before then
+	RestsUntil   time.Time          // when its rest should end, by the cluster's time; zero if it has none
 }
 
 // Device returns the device that has a key in the profile of a user, whose name is case-folded.

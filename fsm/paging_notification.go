@@ -150,7 +150,7 @@ type NotificationProgress struct {
 type UrgentProgress struct {
 	Reached  []Reached
 	Escalate []parley.MessageID // these go to their whole rooms from now on
-	Expire   bool               // end those that have been open for parley.UrgentFor
+	End      []parley.MessageID // these have been open for parley.UrgentFor
 }
 
 // Reached says that an urgent message has reached a user.
@@ -186,8 +186,8 @@ func (p *UrgentProgress) apply(st *state) {
 			st.putUrgent(u)
 		}
 	}
-	if p.Expire {
-		st.expireUrgent()
+	for _, id := range p.End {
+		st.expireUrgent(id)
 	}
 }
 

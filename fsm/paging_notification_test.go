@@ -37,6 +37,7 @@ func TestDevicesAndUrgentMessagesHaveLimits(t *testing.T) {
 		fill(`setprofile ann device:%d {"endpoint":"https://ntfy.test/"}`, maxDevices)
 		fill("urgent ann ann %d", 20)
 		s.line("time 30m")
+		s.line("lead")
 	}
 }
 

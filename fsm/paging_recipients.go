@@ -47,12 +47,12 @@ func (st *state) audienceOf(u *urgentMessage) *audience {
 	return a
 }
 
-// audienceAt is like audienceOf, for queries. It also knows who is active, and it anticipates an
-// escalation that is due, which the leader is about to commit.
+// audienceAt is like audienceOf, for queries. It also knows who is active, and it anticipates the
+// escalation of a message that can reach nobody, which the leader is about to commit.
 func (st *state) audienceAt(u *urgentMessage, now time.Time) *audience {
 	a := st.audienceOf(u)
 	a.activeAt = now
-	if at := a.escalatesAt(); !at.IsZero() && !at.After(now) {
+	if a.escalatesBy(0) {
 		a.wholeRoom, a.escalated = true, true
 	}
 	return a
@@ -68,6 +68,12 @@ func (a *audience) escalatesAt() time.Time {
 		return a.u.Time.Add(a.room.settings.EscalationDelay())
 	}
 	return a.u.Time
+}
+
+// escalatesBy reports whether the message must escalate if it has been open for the given time.
+func (a *audience) escalatesBy(age time.Duration) bool {
+	at := a.escalatesAt()
+	return !at.IsZero() && age >= at.Sub(a.u.Time)
 }
 
 func (a *audience) isFirst(user string) bool { return slices.Contains(a.first, user) }

@@ -248,9 +248,6 @@ type Urgent struct {
 	Revision uint64 `cbor:"-"`
 }
 
-// Active reports whether an urgent message is still recent enough to cause reminders.
-func (u *Urgent) Active(now time.Time) bool { return now.Sub(u.Time) < parley.UrgentFor }
-
 // OpenUrgent returns the urgent message with the given ID. It returns false if the message is no
 // longer open, for example because it was confirmed or redacted.
 func (f *FSM) OpenUrgent(id parley.MessageID) (Urgent, bool) {
@@ -285,19 +282,21 @@ func (f *FSM) UrgentChanged() <-chan struct{} { return f.urgentChanged }
 
 // UrgentDue returns what the leader must commit now, so that urgent messages escalate and end in time.
 // ok is false if that is nothing. There may be more afterwards.
-func (f *FSM) UrgentDue() (p UrgentProgress, ok bool) {
+//
+// ageOf returns how long a message has been open. It runs while the state is locked, so it must not use f.
+func (f *FSM) UrgentDue(ageOf func(Urgent) time.Duration) (p UrgentProgress, ok bool) {
 	if f.OpenUrgentCount() == 0 {
 		return p, false
 	}
 	now := f.cfg.Now()
 	for st, u := range f.eachOpenUrgent() {
-		if !u.Active(now) {
-			p.Expire = true
-			continue
-		}
-		a := st.audienceAt(u, now)
-		if a.escalated && !u.Escalated {
+		age := ageOf(u.Urgent)
+		a := st.audienceOf(u)
+		a.activeAt = now
+		if a.escalatesBy(age) {
 			p.Escalate = append(p.Escalate, u.ID)
+		} else if age >= parley.UrgentFor && len(p.End) < maxEndedAtOnce {
+			p.End = append(p.End, u.ID)
 		}
 		// Unless this is stored, the message would escalate when the user has been idle for a while, or when a
 		// node that has not heard of the user becomes the leader.
@@ -310,8 +309,11 @@ func (f *FSM) UrgentDue() (p UrgentProgress, ok bool) {
 			break
 		}
 	}
-	return p, p.Expire || len(p.Escalate)+len(p.Reached) > 0
+	return p, len(p.End)+len(p.Escalate)+len(p.Reached) > 0
 }
+
+// maxEndedAtOnce limits how many urgent messages one command ends because of their age.
+const maxEndedAtOnce = 256
 
 // maxUrgentProgress roughly limits the size of one command, because chat messages wait behind it.
 const maxUrgentProgress = 1024

@@ -37,7 +37,7 @@ func (st *state) admitUrgent(send *sendCmd, r *room) reply {
 	creator, gone := st.creatorOfMessage(send)
 	own := uint64(0)
 	for _, u := range st.urgent {
-		if u.Creator == creator && u.CreatorGone == gone && u.Active(timeOf(st.now)) {
+		if u.Creator == creator && u.CreatorGone == gone {
 			own++
 		}
 	}

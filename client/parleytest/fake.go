@@ -216,7 +216,12 @@ func (f *Fake) apply(r parley.Request) (parley.Result, error) {
 // advanceUrgent escalates and ends the urgent messages that are due, as a leader does each second. The Fake
 // has no timer, so it does that before each request. It notifies no device. mu is held.
 func (f *Fake) advanceUrgent() {
-	if due, ok := f.state.UrgentDue(); ok {
+	now := f.Now()
+	for {
+		due, ok := f.state.UrgentDue(func(u fsm.Urgent) time.Duration { return now.Sub(u.Time) })
+		if !ok {
+			return
+		}
 		f.batch.AddProgress(fsm.NotificationProgress{Urgent: due})
 		f.commit()
 	}

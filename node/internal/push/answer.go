@@ -15,14 +15,9 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-const (
-	// failingAfter is how long a push service must be down before a device counts as failing. A
-	// shorter outage is not worth a message to the owner, or the escalation of an urgent message.
-	failingAfter = 10 * time.Second
-	// restFor is how long a device gets nothing after its push service has refused the request itself.
-	// Retries would not help, and ntfy blocks an address for all users after 30 failed logins.
-	restFor = 5 * time.Minute
-)
+// failingAfter is how long a push service must be down before a device counts as failing. A
+// shorter outage is not worth a message to the owner, or the escalation of an urgent message.
+const failingAfter = 10 * time.Second
 
 // answer is how a push service has answered a request. The zero value means that none was made.
 type answer struct {

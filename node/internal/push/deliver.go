@@ -78,8 +78,8 @@ func (a *attempt) isFirstUrgent() bool { return a.id.reminder > 0 && a.turn == 0
 
 // backoff returns how long to wait after the attempt has failed. After a 429 the whole service pauses,
 // so a new urgent message does not wait longer, or reminders would take its place.
-func (a *attempt) backoff(now time.Time) time.Duration {
-	if a.answer.status == http.StatusTooManyRequests && a.isFirstUrgent() && a.record.age(now) < exhaustedAfter {
+func (a *attempt) backoff() time.Duration {
+	if a.answer.status == http.StatusTooManyRequests && a.isFirstUrgent() && a.record.age.Elapsed() < exhaustedAfter {
 		return 0
 	}
 	return pause.Backoff(a.record.failures, stepInterval, maxBackoff)
@@ -107,6 +107,7 @@ func (t *term) startDeliveries(ctx context.Context, keys string) {
 		started = t.startedEarly
 	} else {
 		t.setPace(due)
+		t.forgetRests()
 		clear(t.startedEarly)
 	}
 	for _, a := range due {
@@ -136,19 +137,13 @@ func (t *term) startDeliveries(ctx context.Context, keys string) {
 	}
 }
 
-// isResting reports whether the device must get no request now; see restFor.
-func (t *term) isResting(a *attempt) bool {
-	d, _ := t.State.Device(a.user, a.device)
-	return t.now.Before(d.RestsUntil)
-}
-
 // dropIfStale drops a delivery that cannot start, if it has waited too long or is no longer wanted.
 func (t *term) dropIfStale(a *attempt) {
 	if _, open := t.State.OpenUrgent(a.message); !open && a.record.Reminder > 0 {
 		t.remove(a.key)
 		return
 	}
-	if a.record.age(t.now) < retryFor {
+	if a.record.age.Elapsed() < retryFor {
 		return
 	}
 	t.remove(a.key)
@@ -321,8 +316,8 @@ func (t *term) start(ctx context.Context, a *attempt, keys string, delay time.Du
 		if !a.answer.tookToken() {
 			throttle.refund()
 		}
-		if a.answer.fromNtfy && throttle.startCheck(t.Now()) {
-			t.running.Go(func() { throttle.setExempt(t.Now(), t.isExempt(ctx, a.id.device)) })
+		if a.answer.fromNtfy && throttle.startCheck(time.Now()) {
+			t.running.Go(func() { throttle.setExempt(time.Now(), t.isExempt(ctx, a.id.device)) })
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -347,8 +342,9 @@ func (t *term) collectResults() (devices []fsm.DeviceReport) {
 		if a.failing {
 			delete(t.probing, a.deviceKey())
 		}
+		t.updateRest(a)
 		n := a.record
-		if !a.receipt && a.answer.isVerdict(n.age(t.now)) {
+		if !a.receipt && a.answer.isVerdict(n.age.Elapsed()) {
 			devices = append(devices, t.reportDevice(a.user, a.item, a.answer)...)
 		}
 		switch {
@@ -358,7 +354,7 @@ func (t *term) collectResults() (devices []fsm.DeviceReport) {
 				t.addReceipt(a)
 			}
 			t.noteReached(a)
-		case a.outcome == failed && n.age(t.now) >= retryFor:
+		case a.outcome == failed && n.age.Elapsed() >= retryFor:
 			a.outcome = lost
 			t.warn("cannot deliver a notification, giving up", "user", a.user, "service", a.service, "after", retryFor)
 		}
@@ -369,7 +365,7 @@ func (t *term) collectResults() (devices []fsm.DeviceReport) {
 			n.failures++
 			n.throttled = a.answer.status == http.StatusTooManyRequests
 			n.started = false
-			n.retryAt = t.now.Add(a.backoff(t.now))
+			n.retryAt = t.now.Add(a.backoff())
 		} else if a.receipt {
 			t.finishWithdrawal(a)
 		} else if t.records[a.key] == n { // otherwise the next reminder has replaced the delivery

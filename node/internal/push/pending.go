@@ -8,6 +8,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/stopwatch"
 )
 
 // key identifies a record of pending work. The fields that are set tell the kinds apart:
@@ -52,8 +53,10 @@ func parseKey(s string) (k key) {
 // record is a pending delivery, a cooldown, a reminder or a receipt. Its exported fields are replicated as
 // JSON, so that the next leader can continue where this one stops.
 type record struct {
-	// Time is when a delivery was queued or a cooldown began, in Unix milliseconds.
+	// Time is when a delivery was queued or a cooldown began, in Unix milliseconds of the cluster's time.
 	Time int64 `json:"rung,omitempty"`
+	// age measures the time since then.
+	age stopwatch.Stopwatch
 	// Reminder numbers the notifications of an urgent message, from 1 in its first minute.
 	// It is 0 for other messages.
 	Reminder int `json:"round,omitempty"`
@@ -83,7 +86,12 @@ type record struct {
 // isRetry reports whether the last attempt has failed for a reason of its own. Others can cause a 429.
 func (n *record) isRetry() bool { return n.failures > 0 && !n.throttled }
 
-func (n *record) age(now time.Time) time.Duration { return now.Sub(time.UnixMilli(n.Time)) }
+// restart sets the time of a record to the present, and returns the record.
+func (t *term) restart(n *record) *record {
+	n.Time = t.stamp
+	n.age = stopwatch.Start()
+	return n
+}
 
 // pending is the leader's working copy of the replicated records, including the changes of the
 // current step.
@@ -94,15 +102,22 @@ type pending struct {
 	changed  map[key]bool   // the records that were put or removed since the last save
 }
 
-func loadPending(stored map[string]string) pending {
-	p := pending{
+func newPending() pending {
+	return pending{
 		records: make(map[key]*record),
 		perUser: make(map[string]int),
 		changed: make(map[key]bool),
 	}
+}
+
+// loadPending decodes the records that earlier leaders have stored. now is the cluster's time.
+func loadPending(stored map[string]string, now time.Time) pending {
+	p := newPending()
 	for k, value := range stored {
 		n := new(record)
 		_ = json.Unmarshal([]byte(value), n) // a damaged record stays empty, so it soon expires
+		// However old a delivery seems, it has time left for some attempts.
+		n.age = stopwatch.Resume(now.Sub(time.UnixMilli(n.Time)), 0, retryFor-notifyInterval)
 		p.put(parseKey(k), n)
 	}
 	clear(p.changed)

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/stopwatch"
 )
 
 // isOwn reports whether a message in a room is the subscriber's own, and so must not notify them.
@@ -27,7 +29,7 @@ func (t *term) admit(sub *fsm.Subscriber, urgent bool) bool {
 
 // queueDeliveries queues a copy of the delivery n for each of the subscriber's devices.
 func (t *term) queueDeliveries(sub *fsm.Subscriber, mailbox string, id parley.MessageID, n record) {
-	n.Time = t.now.UnixMilli()
+	t.restart(&n)
 	for _, d := range sub.Devices {
 		t.put(key{user: sub.User, mailbox: mailbox, message: id, device: d.Key}, new(n))
 	}
@@ -36,6 +38,7 @@ func (t *term) queueDeliveries(sub *fsm.Subscriber, mailbox string, id parley.Me
 // queueDue queues the messages whose grace period is over for each subscriber, behind that
 // subscriber's cooldown. It returns the new high-water mark, or 0 if that has not moved.
 func (t *term) queueDue(a fsm.NotificationState) (upTo parley.MessageID, err error) {
+	t.timeGracePeriods(a.Last)
 	upTo = a.Last
 	for _, mailbox := range a.Candidates {
 		subscribers := t.State.Subscribers(mailbox)
@@ -54,6 +57,27 @@ func (t *term) queueDue(a fsm.NotificationState) (upTo parley.MessageID, err err
 		return 0, nil
 	}
 	return upTo, nil
+}
+
+// arrival measures the time since the leader has seen all messages up to last.
+type arrival struct {
+	last parley.MessageID
+	age  stopwatch.Stopwatch
+}
+
+// timeGracePeriods notes the newest message, and advances t.graceOver.
+func (t *term) timeGracePeriods(last parley.MessageID) {
+	t.arrivals = append(t.arrivals, arrival{last, stopwatch.Start()})
+	for len(t.arrivals) > 0 && t.arrivals[0].age.Elapsed() >= gracePeriod {
+		t.graceOver = t.arrivals[0].last
+		t.arrivals = t.arrivals[1:]
+	}
+}
+
+// isInGracePeriod reports whether a message is too new to notify. Its timestamp can end the period, too, so
+// that a new leader need not repeat it.
+func (t *term) isInGracePeriod(m *parley.Message) bool {
+	return m.ID > t.graceOver && time.UnixMilli(t.stamp).Sub(m.Time) < gracePeriod
 }
 
 // mentionIndex groups the messages of one mailbox by the names that they mention. The key "" lists
@@ -81,7 +105,7 @@ func (t *term) readDue(mailbox string, after, upTo parley.MessageID) (mentionInd
 	for {
 		messages, next, err := t.State.Received(mailbox, after, maxPerMention)
 		for _, m := range messages {
-			if m.ID > upTo || t.now.Sub(m.Time) < gracePeriod {
+			if m.ID > upTo || t.isInGracePeriod(&m) {
 				return found, min(upTo, m.ID-1), nil
 			}
 			if notifies(m.Attributes) {
@@ -166,7 +190,7 @@ func (n *record) dropRead(sub *fsm.Subscriber) {
 // expireCooldowns ends the cooldowns that have lasted for notifyInterval.
 func (t *term) expireCooldowns() error {
 	for k, n := range t.records {
-		if k.isCooldown() && n.age(t.now) >= notifyInterval {
+		if k.isCooldown() && n.age.Elapsed() >= notifyInterval {
 			if err := t.expireCooldown(k, n); err != nil {
 				return err
 			}
@@ -191,7 +215,7 @@ func (t *term) expireCooldown(k key, n *record) error {
 		}
 		if m != nil {
 			t.queueDeliveries(&sub, k.mailbox, id, record{More: n.More + i})
-			t.put(k, &record{Time: t.now.UnixMilli(), Last: n.Last})
+			t.put(k, t.restart(&record{Last: n.Last}))
 			break
 		}
 	}

@@ -79,7 +79,7 @@ func (s *Sender) deliver(ctx context.Context, a *attempt, keys string) outcome {
 	}
 	a.conversation = notification.Conversation
 	a.answer = s.post(ctx, a.id.device, notification, keys)
-	a.answer.exhausted = s.throttles.of(a.service).observe(s.Now(), a.id.device, a.failing, a.answer)
+	a.answer.exhausted = s.throttles.of(a.service).observe(time.Now(), a.id.device, a.failing, a.answer)
 	switch {
 	case a.answer.accepted():
 		s.outages.clear(a.service)
@@ -130,7 +130,7 @@ func (s *Sender) compose(a *attempt) (*Notification, error) {
 		return nil, err
 	}
 	m, err := s.message(a.mailbox, a.message)
-	if u, open := s.State.OpenUrgent(a.message); open && u.Active(s.Now()) {
+	if u, open := s.State.OpenUrgent(a.message); open {
 		m = cmp.Or(m, &parley.Message{ID: u.ID, From: u.From})
 	} else if m == nil || a.record.Reminder > 0 || m.ID <= sub.Read || s.isQuiet(&sub) {
 		return nil, err

@@ -48,7 +48,8 @@ const (
 // Config holds the dependencies of a Sender.
 type Config struct {
 	State *fsm.FSM
-	Now   func() time.Time // returns the cluster's time, on which message timestamps are based
+	// Now returns the cluster's time, for timestamps and quiet hours. Delays use package stopwatch.
+	Now func() time.Time
 	// WebURL is the origin of this node's web client, such as https://chat.example.org. Links and
 	// Confirm buttons lead there. Without it, notifications have none.
 	WebURL  string
@@ -92,9 +93,17 @@ func (s *Sender) count(o outcome) { s.outcomes.WithLabelValues(string(o)).Inc() 
 type term struct {
 	*Sender
 	store func(fsm.NotificationProgress) error
-	now   time.Time // the cluster's time at the start of the current step
+	now   time.Time // the start of the current step, on the monotonic clock
 	early bool      // the current step is an early one
+	// stamp is the cluster's time at the start of the current step, in Unix milliseconds. It grows even while
+	// that time stands still, because reminders take turns by it.
+	stamp int64
 	pending
+
+	pages     map[parley.MessageID]*openPage // the open urgent messages
+	rests     map[deviceKey]rest             // the devices whose push service has refused a request
+	arrivals  []arrival                      // the messages that are in their grace period, oldest first
+	graceOver parley.MessageID               // the grace period of all messages up to this one has passed
 
 	reached      []fsm.Reached  // what push services have accepted of urgent messages, and is not replicated yet
 	answered     chan struct{}  // signals an early step, because reached or results has something new
@@ -120,7 +129,9 @@ func (s *Sender) Run(ctx context.Context, store func(fsm.NotificationProgress) e
 	t := &term{
 		Sender:       s,
 		store:        store,
-		pending:      loadPending(s.State.PendingDeliveries()),
+		pending:      loadPending(s.State.PendingDeliveries(), s.Now()),
+		pages:        make(map[parley.MessageID]*openPage),
+		rests:        make(map[deviceKey]rest),
 		inFlight:     make(map[string]int),
 		answered:     make(chan struct{}, 1),
 		startedEarly: make(map[string]int),
@@ -145,7 +156,8 @@ func (s *Sender) Run(ctx context.Context, store func(fsm.NotificationProgress) e
 }
 
 func (t *term) step(ctx context.Context) error {
-	t.now = t.Now()
+	t.now = time.Now()
+	t.stamp = max(t.Now().UnixMilli(), t.stamp+1)
 	devices := t.collectResults()
 	if err := t.advanceUrgent(); err != nil {
 		return err
@@ -158,7 +170,7 @@ func (t *term) step(ctx context.Context) error {
 		return err
 	}
 	if !a.On {
-		t.pending = loadPending(nil) // the state drops the pending deliveries when notifications are turned off
+		t.pending = newPending() // the state drops the pending deliveries when notifications are turned off
 		return nil
 	}
 	t.queueWithdrawals()

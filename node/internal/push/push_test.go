@@ -320,7 +320,7 @@ func TestAttackersDelayOnlyEachOther(t *testing.T) {
 
 // Two users exhaust their quotas, as dead devices in many rooms would. Others must still get theirs.
 func TestTwoUsersLeaveSpaceForOthers(t *testing.T) {
-	p := loadPending(nil)
+	p := newPending()
 	fill := func(user string, urgent bool) int {
 		for p.withinQuota(user, urgent) {
 			p.put(key{user: user, mailbox: "#ops", message: parley.MessageID(len(p.records) + 1), device: phone}, new(record))

@@ -86,7 +86,7 @@ func (s *Sender) announceReset(ctx context.Context, r fsm.BegunReset, keys strin
 // postUntilAnswered retries a notification while its push service is down or overloaded, until ctx ends.
 func (s *Sender) postUntilAnswered(ctx context.Context, user, service string, d parley.Device, n *Notification, keys string) answer {
 	for failures := 0; ; failures++ {
-		s.throttles.of(service).charge(s.Now(), user)
+		s.throttles.of(service).charge(time.Now(), user)
 		a := s.post(ctx, d, n, keys)
 		if !a.tookToken() {
 			s.throttles.of(service).refund()

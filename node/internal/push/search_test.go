@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,7 +33,8 @@ var (
 
 // TestUrgentSearch runs random schedules on the real state machine and Sender, in virtual time, and checks:
 //
-//   - Each urgent message is confirmed, resolved or canceled, or ends with a notice, after 30 minutes at most.
+//   - Each urgent message is confirmed, resolved or canceled, or ends with a notice, after 30 minutes under one
+//     leader at most.
 //   - Its report never says "sent" for somebody whose push service has accepted nothing.
 //   - Once the faults have stopped, nobody stays pending.
 //   - Nobody is notified after the end, or of a message from somebody whom they have muted.
@@ -73,6 +75,7 @@ type schedule struct {
 	pages    []*page
 	hooks    []hook
 	trace    []string
+	elected  atomic.Pointer[time.Time] // when the latest leader began
 
 	mu         sync.Mutex                   // guards the fields below, and orders the log
 	statuses   map[string]int               // how the push service answers, by user; 0 is never
@@ -457,6 +460,7 @@ func (s *schedule) lead() {
 	var running sync.WaitGroup
 	running.Go(func() {
 		for ctx.Err() == nil {
+			s.elected.Store(new(time.Now()))
 			cfg := Config{State: s.state, Now: time.Now, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), transport: s}
 			_ = New(cfg).Run(ctx, s.store)
 			pause.For(ctx, time.Second)
@@ -585,7 +589,7 @@ func (s *schedule) checkSentIsTrue(p *page, r *parley.Report) {
 
 // checkOpen checks an open message after a calm time.
 func (s *schedule) checkOpen(p *page) {
-	if time.Since(p.sent) > parley.UrgentFor+stepInterval {
+	if min(time.Since(p.sent), time.Since(*s.elected.Load())) > parley.UrgentFor+stepInterval {
 		s.Fatalf("%v is open after %v", p.id, time.Since(p.sent))
 	}
 	isPending := func() bool {

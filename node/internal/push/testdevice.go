@@ -39,9 +39,9 @@ func (s *Sender) Test(ctx context.Context, q parley.TestDevice, store func(fsm.N
 	request, cancel := context.WithTimeout(ctx, testTimeout)
 	defer cancel()
 	throttle := s.throttles.of(s.State.Policy().PushHosts.Service(device.Host()))
-	throttle.charge(s.Now(), d.User)
+	throttle.charge(time.Now(), d.User)
 	a := s.post(request, device, test, s.State.NotificationState().Key)
-	a.exhausted = throttle.observe(s.Now(), device, !d.FailingSince.IsZero(), a)
+	a.exhausted = throttle.observe(time.Now(), device, !d.FailingSince.IsZero(), a)
 	if err := ctx.Err(); err != nil {
 		return parley.Result{}, err
 	}

@@ -2,11 +2,14 @@ package push
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/pause"
+	"github.com/parley-chat/parley/internal/stopwatch"
 )
 
 // restPerItem is the pause between a step and an early one, for each pending record and open urgent message.
@@ -36,6 +39,27 @@ func (t *term) awaitStep(ctx context.Context, steps <-chan time.Time) bool {
 	return true
 }
 
+// openPage is what only the leader knows about an open urgent message.
+type openPage struct {
+	age stopwatch.Stopwatch
+}
+
+// ageOf returns how long an urgent message has been open. The number of its last reminder is replicated,
+// so a new leader continues within that minute, whatever the clocks say.
+func (t *term) ageOf(u fsm.Urgent) time.Duration {
+	if t.pages[u.ID] == nil {
+		var committed time.Duration
+		if n := t.records[key{mailbox: u.Mailbox, message: u.ID}]; n != nil {
+			committed = time.Duration(n.Reminder-1) * notifyInterval
+		}
+		estimate := time.UnixMilli(t.stamp).Sub(u.Time)
+		t.pages[u.ID] = &openPage{
+			age: stopwatch.Resume(estimate, committed, committed+notifyInterval),
+		}
+	}
+	return t.pages[u.ID].age.Elapsed()
+}
+
 // noteReached records that a push service has accepted a notification, if that is for an urgent message.
 func (t *term) noteReached(a *attempt) {
 	if a.id.reminder == 0 {
@@ -61,23 +85,27 @@ func (t *term) advanceUrgent() error {
 		}
 	}
 	t.reached = nil
-	if due, ok := t.State.UrgentDue(); ok {
+	maps.DeleteFunc(t.pages, func(id parley.MessageID, _ *openPage) bool {
+		_, open := t.State.OpenUrgent(id)
+		return !open
+	})
+	if due, ok := t.State.UrgentDue(t.ageOf); ok {
 		return t.store(fsm.NotificationProgress{Urgent: due})
 	}
 	return nil
 }
+
+// lastReminder is the number of the reminder in the last minute of an urgent message.
+const lastReminder = int(parley.UrgentFor / notifyInterval)
 
 // queueReminders queues the notifications of open urgent messages, once a minute for each. Whoever becomes
 // a recipient in between, for example by an escalation or an edit, does not wait for the next minute.
 func (t *term) queueReminders(open []fsm.Urgent) {
 	active := make(map[key]bool)
 	for _, u := range open {
-		if !u.Active(t.now) {
-			continue
-		}
 		k := key{mailbox: u.Mailbox, message: u.ID}
 		active[k] = true
-		reminder := 1 + int(t.now.Sub(u.Time)/notifyInterval)
+		reminder := min(1+int(t.ageOf(u)/notifyInterval), lastReminder)
 		isNew := t.records[k] == nil || t.records[k].Reminder < reminder
 		if isNew {
 			t.put(k, &record{Reminder: reminder})

@@ -30,7 +30,7 @@ func (t *term) addReceipt(a *attempt) {
 		}
 		receipt = &record{Conversation: a.conversation}
 	}
-	receipt.Time = t.now.UnixMilli()
+	t.restart(receipt)
 	receipt.Shown = append(receipt.Shown, a.id.reminder)
 	receipt.next = nil
 	t.put(k, receipt)
@@ -46,7 +46,7 @@ func (t *term) queueWithdrawals() {
 			continue
 		}
 		receipt.Outcome = t.describeOutcome(k.message)
-		receipt.Time = t.now.UnixMilli()
+		t.restart(receipt)
 		if receipt.Outcome == "" {
 			t.remove(k)
 		} else {

@@ -26,6 +26,7 @@ import (
 // and are in #Ops. Bob and Cy have devices. Tests act halfway between two steps of the Sender.
 type world struct {
 	*testing.T
+	clock   *clusterClock
 	state   *fsm.FSM
 	sender  *Sender
 	service *pushservice.Service
@@ -35,17 +36,18 @@ type world struct {
 
 	mu     sync.Mutex
 	other  http.HandlerFunc // answers for all hosts but push.test
-	refuse func() bool      // serves all hosts but push.test
-} // reports whether the leader's next command should fail
+	refuse func() bool      // reports whether the leader's next command should fail
+}
 
 func inWorld(t *testing.T, test func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
-		state, err := fsm.NewInMemory(fsm.Config{})
+		clock := new(clusterClock)
+		state, err := fsm.NewInMemory(fsm.Config{Now: clock.now})
 		if err != nil {
 			t.Fatal(err)
 		}
-		w := &world{T: t, state: state, service: pushservice.New(t), actors: map[string]*parley.Actor{"admin": {Root: true}}}
-		w.sender = New(Config{State: state, Now: time.Now, WebURL: "https://chat.test", Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), transport: w})
+		w := &world{T: t, clock: clock, state: state, service: pushservice.New(t), actors: map[string]*parley.Actor{"admin": {Root: true}}}
+		w.sender = New(Config{State: state, Now: clock.now, WebURL: "https://chat.test", Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), transport: w})
 		w.policy("push.test other.test", true)
 		w.do("admin", parley.CreateRoom{Name: "#Ops"})
 		w.lead()
@@ -84,7 +86,7 @@ func (w *world) store(p fsm.NotificationProgress) error {
 func (w *world) apply(b *fsm.Batch) parley.Result {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.state.Apply(&raft.Log{Index: w.state.Applied() + 1, Data: b.Encode(time.Now())}).(fsm.Results).At(0)
+	return w.state.Apply(&raft.Log{Index: w.state.Applied() + 1, Data: b.Encode(w.clock.now())}).(fsm.Results).At(0)
 }
 
 func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
