@@ -197,7 +197,7 @@ func (c *clients) batch() *Batch {
 	case 9, 10:
 		c.chat.addErasure(&b)
 	case 11:
-		due, _ := c.state.UrgentDue(func(Urgent) time.Duration { return parley.UrgentFor })
+		due := c.state.UrgentDue(func(Urgent) time.Duration { return parley.UrgentFor })
 		b.AddProgress(NotificationProgress{Urgent: UrgentProgress{End: due.End}})
 	}
 	return &b

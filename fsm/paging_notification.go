@@ -153,6 +153,9 @@ type UrgentProgress struct {
 	End      []parley.MessageID // these have been open for parley.UrgentFor
 }
 
+// IsEmpty reports whether p changes nothing.
+func (p UrgentProgress) IsEmpty() bool { return len(p.Reached)+len(p.Escalate)+len(p.End) == 0 }
+
 // Reached says that an urgent message has reached a user.
 type Reached struct {
 	Message     parley.MessageID

@@ -21,6 +21,7 @@ type audience struct {
 	first     []string // whom the message is meant for from the start; may include the sender
 	wholeRoom bool     // it is also meant for all other members
 	escalated bool     // wholeRoom is true only because nobody of first has confirmed
+	retrying  bool     // the leader tries the failing devices of first once more, before the message escalates
 
 	// activeAt is the time at which to ask whether users are active. It is zero in commands, which must not
 	// depend on that; they know only whom the leader has recorded as reached.
@@ -52,7 +53,9 @@ func (st *state) audienceOf(u *urgentMessage) *audience {
 func (st *state) audienceAt(u *urgentMessage, now time.Time) *audience {
 	a := st.audienceOf(u)
 	a.activeAt = now
-	if a.escalatesBy(0) {
+	isPreview := u.ID == 0
+	a.retrying = !isPreview && a.escalatesBy(0)
+	if a.escalatesBy(0) { // even with the devices that are being retried
 		a.wholeRoom, a.escalated = true, true
 	}
 	return a
@@ -128,7 +131,7 @@ func (a *audience) statusOf(user string) parley.RecipientStatus {
 		return parley.RecipientMuted
 	case a.mutesCreator(user), st.disabled[user]:
 		return parley.RecipientNoDevice
-	case st.hasWorkingDevice(user):
+	case st.hasWorkingDevice(user), a.retrying && a.isFirst(user) && !st.devicesFailingSince(user).IsZero():
 		return parley.RecipientPending
 	case reach == reachActive, !a.activeAt.IsZero() && st.lastUse.isActive(user, a.activeAt):
 		return parley.RecipientActive

@@ -281,12 +281,12 @@ func (f *FSM) UrgentOutcome(id parley.MessageID) parley.Outcome {
 func (f *FSM) UrgentChanged() <-chan struct{} { return f.urgentChanged }
 
 // UrgentDue returns what the leader must commit now, so that urgent messages escalate and end in time.
-// ok is false if that is nothing. There may be more afterwards.
+// There may be more afterwards.
 //
 // ageOf returns how long a message has been open. It runs while the state is locked, so it must not use f.
-func (f *FSM) UrgentDue(ageOf func(Urgent) time.Duration) (p UrgentProgress, ok bool) {
+func (f *FSM) UrgentDue(ageOf func(Urgent) time.Duration) (p UrgentProgress) {
 	if f.OpenUrgentCount() == 0 {
-		return p, false
+		return p
 	}
 	now := f.cfg.Now()
 	for st, u := range f.eachOpenUrgent() {
@@ -309,7 +309,7 @@ func (f *FSM) UrgentDue(ageOf func(Urgent) time.Duration) (p UrgentProgress, ok 
 			break
 		}
 	}
-	return p, len(p.End)+len(p.Escalate)+len(p.Reached) > 0
+	return p
 }
 
 // maxEndedAtOnce limits how many urgent messages one command ends because of their age.

@@ -29,8 +29,8 @@ func (s *script) urgent(r parley.Request, w []string) (output string, ok bool) {
 		slices.Sort(users)
 		return fmt.Sprint(users), true
 	case "lead": // escalates and ends what is due, as the leader does each second
-		due, ok := s.f.UrgentDue(func(u Urgent) time.Duration { return s.f.cfg.Now().Sub(u.Time) })
-		if !ok {
+		due := s.f.UrgentDue(func(u Urgent) time.Duration { return s.f.cfg.Now().Sub(u.Time) })
+		if due.IsEmpty() {
 			return "nothing is due", true
 		}
 		b.AddProgress(NotificationProgress{Urgent: due})

@@ -218,8 +218,8 @@ func (f *Fake) apply(r parley.Request) (parley.Result, error) {
 func (f *Fake) advanceUrgent() {
 	now := f.Now()
 	for {
-		due, ok := f.state.UrgentDue(func(u fsm.Urgent) time.Duration { return now.Sub(u.Time) })
-		if !ok {
+		due := f.state.UrgentDue(func(u fsm.Urgent) time.Duration { return now.Sub(u.Time) })
+		if due.IsEmpty() {
 			return
 		}
 		f.batch.AddProgress(fsm.NotificationProgress{Urgent: due})

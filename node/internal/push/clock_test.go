@@ -112,8 +112,8 @@ func TestWrongClocksDoNotChangeARest(t *testing.T) {
 		w.pass(5)
 		shift()
 		w.pass(14 * 60)
-		if n := requests.Load(); n != 3 {
-			w.Errorf("%d requests, want the first and one after each rest", n)
+		if n := requests.Load(); n != 4 {
+			w.Errorf("%d requests, want two for the new page and one after each rest", n)
 		}
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/pause"
+	"github.com/parley-chat/parley/internal/stopwatch"
 )
 
 // These limits apply to each push service separately, so that a slow service delays no other.
@@ -58,6 +59,7 @@ type attempt struct {
 	turn      int64
 	withdraws []int // the reminders that it withdraws, if its record is a receipt
 	failing   bool  // the device was known to fail when the attempt was last due
+	resting   bool  // the device was resting then
 
 	// The attempt's goroutine sets these.
 	outcome      outcome
@@ -125,7 +127,10 @@ func (t *term) startDeliveries(ctx context.Context, keys string) {
 			// The service is at its limit. Try again in the next step.
 		case a.record.failures > 0 && t.inFlight[a.service] >= maxInFlight/2:
 			// The remaining slots are reserved for first attempts.
-		case !t.throttles.of(a.service).allows(t.now, t.inFlight[a.service], a.isFirstUrgent()), t.isResting(a):
+		case a.resting && !t.mayInterruptRest(a):
+			t.noteTried(a)
+			t.dropIfStale(a)
+		case !t.throttles.of(a.service).allows(t.now, t.inFlight[a.service], a.isFirstUrgent()):
 			t.dropIfStale(a)
 		case t.probing[a.deviceKey()]:
 			// A failing device gets one request at a time, or the end of a rest would be a burst of failed logins.
@@ -201,6 +206,7 @@ func (t *term) dueAttempts() (due []*attempt) {
 		}
 		d, _ := t.State.Device(k.user, k.device)
 		n.next.failing = !d.FailingSince.IsZero()
+		n.next.resting = t.isResting(d)
 		due = append(due, n.next)
 	}
 	slices.SortFunc(due, func(a, b *attempt) int {
@@ -308,6 +314,9 @@ func (t *term) start(ctx context.Context, a *attempt, keys string, delay time.Du
 	if a.failing {
 		t.probing[a.deviceKey()] = true
 	}
+	if a.resting {
+		t.riskedLogin[a.user] = stopwatch.Start()
+	}
 	t.running.Go(func() {
 		a.outcome = failed
 		if pause.For(ctx, delay) {
@@ -343,6 +352,7 @@ func (t *term) collectResults() (devices []fsm.DeviceReport) {
 			delete(t.probing, a.deviceKey())
 		}
 		t.updateRest(a)
+		t.noteTried(a)
 		n := a.record
 		if !a.receipt && a.answer.isVerdict(n.age.Elapsed()) {
 			devices = append(devices, t.reportDevice(a.user, a.item, a.answer)...)

@@ -134,8 +134,8 @@ func TestRefusedDeviceRests(t *testing.T) {
 		inWorld(t, func(w *world) {
 			w.addURL("Cy", "cy")
 			requests := w.answerWith(status)
-			w.send("Ann", "cy", "down", urgent)
-			w.want(120)
+			w.send("Ann", "cy", "hi")
+			w.want(130)
 			w.crash() // the next leader knows of the rest, too
 			w.lead()
 			w.want(170)

@@ -99,9 +99,13 @@ func TestRestEndsWithOneRequest(t *testing.T) {
 			w.send("Ann", "cy", "down", urgent)
 			w.pass(1)
 		}
-		w.pass(16 * 60)
-		if n := requests.Load(); n != 4 {
-			w.Errorf("%d failed logins, want the first and one after each rest", n)
+		w.pass(10 * 60)
+		if n := requests.Load(); n != 11 {
+			w.Errorf("%d failed logins in ten minutes, want the first and one a minute", n)
+		}
+		w.pass(17 * 60)
+		if n := requests.Load(); n != 1+15+2 {
+			w.Errorf("%d failed logins, want the first, one for each page, and one after each rest", n)
 		}
 	})
 }

@@ -32,6 +32,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/stopwatch"
 )
 
 const (
@@ -100,10 +101,11 @@ type term struct {
 	stamp int64
 	pending
 
-	pages     map[parley.MessageID]*openPage // the open urgent messages
-	rests     map[deviceKey]rest             // the devices whose push service has refused a request
-	arrivals  []arrival                      // the messages that are in their grace period, oldest first
-	graceOver parley.MessageID               // the grace period of all messages up to this one has passed
+	pages       map[parley.MessageID]*openPage // the open urgent messages
+	rests       map[deviceKey]rest             // the devices whose push service has refused a request
+	riskedLogin map[string]stopwatch.Stopwatch // by user: since a page was refused or has interrupted a rest
+	arrivals    []arrival                      // the messages that are in their grace period, oldest first
+	graceOver   parley.MessageID               // the grace period of all messages up to this one has passed
 
 	reached      []fsm.Reached  // what push services have accepted of urgent messages, and is not replicated yet
 	answered     chan struct{}  // signals an early step, because reached or results has something new
@@ -132,6 +134,7 @@ func (s *Sender) Run(ctx context.Context, store func(fsm.NotificationProgress) e
 		pending:      loadPending(s.State.PendingDeliveries(), s.Now()),
 		pages:        make(map[parley.MessageID]*openPage),
 		rests:        make(map[deviceKey]rest),
+		riskedLogin:  make(map[string]stopwatch.Stopwatch),
 		inFlight:     make(map[string]int),
 		answered:     make(chan struct{}, 1),
 		startedEarly: make(map[string]int),

@@ -41,7 +41,11 @@ func (t *term) awaitStep(ctx context.Context, steps <-chan time.Time) bool {
 
 // openPage is what only the leader knows about an open urgent message.
 type openPage struct {
-	age stopwatch.Stopwatch
+	age     stopwatch.Stopwatch
+	overdue *stopwatch.Stopwatch // since its escalation was first due; nil before that
+
+	tried         map[deviceKey]bool // the devices that have had an attempt, or may not have one
+	refusedAtRest map[deviceKey]bool // those that were refused again when it interrupted their rest
 }
 
 // ageOf returns how long an urgent message has been open. The number of its last reminder is replicated,
@@ -54,10 +58,43 @@ func (t *term) ageOf(u fsm.Urgent) time.Duration {
 		}
 		estimate := time.UnixMilli(t.stamp).Sub(u.Time)
 		t.pages[u.ID] = &openPage{
-			age: stopwatch.Resume(estimate, committed, committed+notifyInterval),
+			age:           stopwatch.Resume(estimate, committed, committed+notifyInterval),
+			tried:         make(map[deviceKey]bool),
+			refusedAtRest: make(map[deviceKey]bool),
 		}
 	}
 	return t.pages[u.ID].age.Elapsed()
+}
+
+// maxEscalationWait is how long an escalation waits for the attempts at failing devices.
+const maxEscalationWait = 20 * time.Second
+
+// awaitsAttempt reports whether an escalation that is due must wait for an attempt at a failing device. That
+// device may have failed during an outage that is long over, which is no reason to wake the whole room.
+func (t *term) awaitsAttempt(id parley.MessageID) bool {
+	page := t.pages[id]
+	if page.overdue == nil {
+		page.overdue = new(stopwatch.Start())
+	}
+	if page.overdue.Elapsed() >= maxEscalationWait {
+		return false
+	}
+	for _, sub := range t.State.Recipients(id) {
+		for _, item := range sub.Devices {
+			d, _ := t.State.Device(sub.User, item.Key)
+			if !sub.Notified && !d.FailingSince.IsZero() && !page.tried[deviceKey{sub.User, item.Key}] {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// noteTried records that an escalation need not wait for the device of an attempt any more.
+func (t *term) noteTried(a *attempt) {
+	if page := t.pages[a.message]; page != nil {
+		page.tried[a.deviceKey()] = true
+	}
 }
 
 // noteReached records that a push service has accepted a notification, if that is for an urgent message.
@@ -89,10 +126,12 @@ func (t *term) advanceUrgent() error {
 		_, open := t.State.OpenUrgent(id)
 		return !open
 	})
-	if due, ok := t.State.UrgentDue(t.ageOf); ok {
-		return t.store(fsm.NotificationProgress{Urgent: due})
+	due := t.State.UrgentDue(t.ageOf)
+	due.Escalate = slices.DeleteFunc(due.Escalate, t.awaitsAttempt)
+	if due.IsEmpty() {
+		return nil
 	}
-	return nil
+	return t.store(fsm.NotificationProgress{Urgent: due})
 }
 
 // lastReminder is the number of the reminder in the last minute of an urgent message.

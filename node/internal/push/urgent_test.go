@@ -88,3 +88,43 @@ func TestUrgentEndsWhileNotificationsAreOff(t *testing.T) {
 		w.wantIdle()
 	})
 }
+
+func TestFailingDeviceIsTriedBeforeThePageEscalates(t *testing.T) {
+	for _, status := range []int{http.StatusForbidden, http.StatusServiceUnavailable} {
+		for _, recovers := range []bool{true, false} {
+			inWorld(t, func(w *world) {
+				w.subscribe("Cy", "other.test")
+				w.answerWith(status)
+				w.testPhone("Cy")
+				w.serveOther(func(resp http.ResponseWriter, r *http.Request) {
+					time.Sleep(2 * time.Second)
+					if recovers {
+						w.service.ServeHTTP(resp, r)
+					} else {
+						resp.WriteHeader(status)
+					}
+				})
+				id := w.send("Ann", "#ops", "@cy down", urgent)
+				w.want(1)
+				w.wantReport(id, "Sending to Cy. Everybody reachable is notified at 00:05.")
+				if recovers {
+					w.want(2, "Cy < Urgent: Ann in #Ops: @cy down")
+				} else {
+					w.want(2, "Bob < Urgent: Ann in #Ops: @cy down")
+				}
+			})
+		}
+	}
+}
+
+func TestPageThatWasRefusedOnceArrivesAMinuteLater(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.subscribe("Cy", "other.test")
+		w.answerWith(http.StatusForbidden)
+		w.send("Ann", "cy", "down", urgent)
+		w.want(1)
+		w.serveOther(w.service.ServeHTTP)
+		w.want(58)
+		w.want(2, "Cy < Urgent: Ann: down")
+	})
+}
