@@ -268,6 +268,20 @@ func (f *FSM) PendingDeliveries() map[string]string {
 	return maps.Clone(f.st.deliveries)
 }
 
+// PendingDelivery returns one value of [FSM.PendingDeliveries], or "" if there is none.
+func (f *FSM) PendingDelivery(key string) string {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.st.deliveries[key]
+}
+
+// PushKey returns the public and the private Web Push key, separated by a space.
+func (f *FSM) PushKey() string {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.st.pushKey
+}
+
 // Subscriber is a user who can be notified about the messages of a mailbox: the user has a device,
 // may read the messages, and has not muted the conversation.
 type Subscriber struct {

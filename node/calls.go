@@ -31,6 +31,7 @@ const (
 	callApplied    = "applied"     // log index → nothing, once that entry is applied for good
 	callPresence   = "presence"    // presenceCall → presenceCall
 	callTestDevice = "test-device" // parley.TestDevice → parley.Result; leader only
+	callPush       = "push"        // see push.Sender.HandleCall; from the leader
 	callReadIndex  = "readindex"   // termReport → read index; leader only
 	callCommitted  = "committed"   // term and index of a commitNotice → nothing; from the leader
 	callPing       = "ping"        // nothing → termReport
@@ -101,6 +102,8 @@ func (n *Node) HandleCall(ctx context.Context, from, method string, body []byte)
 			return nil, err
 		}
 		return json.Marshal(r)
+	case callPush:
+		return n.push.HandleCall(ctx, body)
 	case callAnnounce:
 		return nil, n.handleAnnounce(ctx, from, body)
 	case callAdmit:

@@ -10,8 +10,8 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// testDevice answers a [parley.TestDevice] query. The leader sends the test, because it also sends
-// the notifications, and another node may not reach the same hosts.
+// testDevice answers a [parley.TestDevice] query. The leader handles it, so that the test takes
+// the same way as notifications do.
 func (n *Node) testDevice(ctx context.Context, q parley.TestDevice) (r parley.Result, err error) {
 	l := n.leader.Load()
 	if l.Self || l.ID == "" {

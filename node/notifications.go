@@ -2,11 +2,29 @@ package node
 
 import (
 	"context"
+	"slices"
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/pause"
+	"github.com/parley-chat/parley/node/internal/push"
 )
+
+func (n *Node) newPushSender() *push.Sender {
+	return push.New(push.Config{
+		State:   n.fsm,
+		Now:     n.Now,
+		WebURL:  n.cfg.WebURL,
+		Logger:  n.log,
+		Metrics: n.metrics.reg,
+		Peers: func() []string {
+			return slices.DeleteFunc(n.peerNames(), func(name string) bool { return !n.connected(name) })
+		},
+		Call: func(ctx context.Context, peer string, body []byte) ([]byte, error) {
+			return n.cfg.Network.Peer(peer).Call(ctx, callPush, body)
+		},
+	})
+}
 
 // sendNotifications runs the sender of push notifications whenever this node is the leader. Even if the
 // policy allows no push service, it must escalate and end urgent messages.

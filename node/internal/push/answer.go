@@ -20,20 +20,25 @@ import (
 const failingAfter = 10 * time.Second
 
 // answer is how a push service has answered a request. The zero value means that none was made.
+// A peer that has made the request returns the exported fields to the leader.
 type answer struct {
-	status int    // the HTTP status; 0 if there was no response
-	text   string // such as "404 Not Found" or "connection refused"; the service has no say in its words
-	gone   bool   // a browser's subscription has ended
+	Status int    `json:"status,omitempty"` // the HTTP status; 0 if there was no response
+	Text   string `json:"text,omitempty"`   // such as "404 Not Found" or "connection refused"; the service has no say in its words
+	Gone   bool   `json:"gone,omitempty"`   // a browser's subscription has ended
 
-	fromNtfy  bool // the response is that of a real ntfy
-	exhausted bool // a 429 in a long series; see throttle.observe
+	FromNtfy     bool   `json:"from_ntfy,omitempty"`    // the response is that of a real ntfy
+	Exempt       bool   `json:"exempt,omitempty"`       // the result of a jobExempt
+	Conversation string `json:"conversation,omitempty"` // as the notification has named it
+
+	node      string // which node has made the request
+	exhausted bool   // a 429 in a long series; see throttle.observe
 }
 
-func (a answer) accepted() bool { return a.status/100 == 2 }
+func (a answer) accepted() bool { return a.Status/100 == 2 }
 
 // needsRest reports whether the service has refused the form or the credentials of the request.
 func (a answer) needsRest() bool {
-	return a.status == http.StatusBadRequest || a.status == http.StatusUnauthorized || a.status == http.StatusForbidden
+	return a.Status == http.StatusBadRequest || a.Status == http.StatusUnauthorized || a.Status == http.StatusForbidden
 }
 
 // tookToken reports whether ntfy has counted the request against its rate limit. It does not if the
@@ -42,16 +47,16 @@ func (a answer) tookToken() bool { return a.accepted() || a.needsRest() }
 
 // isTemporary reports whether the service is down or overloaded.
 func (a answer) isTemporary() bool {
-	return a.status == 0 || a.status == http.StatusTooManyRequests || a.status >= http.StatusInternalServerError
+	return a.Status == 0 || a.Status == http.StatusTooManyRequests || a.Status >= http.StatusInternalServerError
 }
 
 // isVerdict reports whether the answer shows if the device works. trying is how long the delivery
 // has been tried.
 func (a answer) isVerdict(trying time.Duration) bool {
 	switch {
-	case a.text == "":
+	case a.Text == "":
 		return false
-	case a.status == http.StatusTooManyRequests:
+	case a.Status == http.StatusTooManyRequests:
 		return a.exhausted
 	case a.isTemporary():
 		return trying >= failingAfter
@@ -73,11 +78,11 @@ func readBody(resp *http.Response) []byte {
 func readAnswer(d parley.Device, resp *http.Response) answer {
 	status := resp.StatusCode
 	return answer{
-		status:   status,
-		fromNtfy: isFromNtfy(readBody(resp)),
-		text:     strings.TrimSpace(fmt.Sprint(status, " ", http.StatusText(status))),
+		Status:   status,
+		FromNtfy: isFromNtfy(readBody(resp)),
+		Text:     strings.TrimSpace(fmt.Sprint(status, " ", http.StatusText(status))),
 		// At other URLs, these may come from a proxy whose server is restarting.
-		gone: d.IsBrowser() && (status == http.StatusNotFound || status == http.StatusGone),
+		Gone: d.IsBrowser() && (status == http.StatusNotFound || status == http.StatusGone),
 	}
 }
 
@@ -95,16 +100,16 @@ func describeError(err error) string {
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return "the server speaks http, not https"
 	case isNetwork && timeout.Timeout():
-		return "no answer in time"
+		return noAnswerInTime
 	}
 	return "the connection failed"
 }
 
 // reportDevice returns the change that an answer makes to the state of a device: one or none.
 func (s *Sender) reportDevice(user string, item fsm.Item, a answer) []fsm.DeviceReport {
-	report := fsm.DeviceReport{User: user, Device: item, Gone: a.gone}
+	report := fsm.DeviceReport{User: user, Device: item, Gone: a.Gone}
 	if !a.accepted() {
-		report.Problem = a.text
+		report.Problem = a.Text
 	}
 	if a.needsRest() {
 		report.Rest = restFor

@@ -62,9 +62,8 @@ type attempt struct {
 	resting   bool  // the device was resting then
 
 	// The attempt's goroutine sets these.
-	outcome      outcome
-	answer       answer
-	conversation string // as the notification has named it
+	outcome outcome
+	answer  answer
 }
 
 // deviceKey identifies a device of a user.
@@ -81,7 +80,7 @@ func (a *attempt) isFirstUrgent() bool { return a.id.reminder > 0 && a.turn == 0
 // backoff returns how long to wait after the attempt has failed. After a 429 the whole service pauses,
 // so a new urgent message does not wait longer, or reminders would take its place.
 func (a *attempt) backoff() time.Duration {
-	if a.answer.status == http.StatusTooManyRequests && a.isFirstUrgent() && a.record.age.Elapsed() < exhaustedAfter {
+	if a.answer.Status == http.StatusTooManyRequests && a.isFirstUrgent() && a.record.age.Elapsed() < exhaustedAfter {
 		return 0
 	}
 	return pause.Backoff(a.record.failures, stepInterval, maxBackoff)
@@ -97,8 +96,8 @@ type notificationID struct {
 }
 
 // startDeliveries starts the attempts that are due, within the rate and concurrency limits of each
-// push service. keys is the cluster's VAPID key pair.
-func (t *term) startDeliveries(ctx context.Context, keys string) {
+// push service.
+func (t *term) startDeliveries(ctx context.Context) {
 	maps.DeleteFunc(t.sentAt, func(_ notificationID, at time.Time) bool {
 		return t.now.Sub(at) > 2*notifyInterval
 	})
@@ -136,7 +135,7 @@ func (t *term) startDeliveries(ctx context.Context, keys string) {
 			// A failing device gets one request at a time, or the end of a rest would be a burst of failed logins.
 			t.dropIfStale(a)
 		default:
-			t.start(ctx, a, keys, t.delayOf(a.service, started[a.service]))
+			t.start(ctx, a, t.delayOf(a.service, started[a.service]))
 			started[a.service]++
 		}
 	}
@@ -288,7 +287,7 @@ func (t *term) prepare(k key, n *record) *attempt {
 // newAttempt returns an attempt for a device, or nil if the policy does not allow its push service.
 func (t *term) newAttempt(k key, n *record, device fsm.Item, userCreated parley.Incarnation) *attempt {
 	d, _ := parley.ParseDevice(device.Value)
-	service := t.State.Policy().PushHosts.Service(d.Host())
+	service := t.serviceOf(d)
 	if service == "" {
 		return nil
 	}
@@ -304,7 +303,7 @@ func (t *term) newAttempt(k key, n *record, device fsm.Item, userCreated parley.
 }
 
 // start runs an attempt in its own goroutine, after a delay.
-func (t *term) start(ctx context.Context, a *attempt, keys string, delay time.Duration) {
+func (t *term) start(ctx context.Context, a *attempt, delay time.Duration) {
 	a.record.started = true
 	a.record.next = nil
 	t.sending[a.id] = true
@@ -320,13 +319,17 @@ func (t *term) start(ctx context.Context, a *attempt, keys string, delay time.Du
 	t.running.Go(func() {
 		a.outcome = failed
 		if pause.For(ctx, delay) {
-			a.outcome = t.deliver(ctx, a, keys)
+			a.outcome = t.deliver(ctx, a)
 		}
 		if !a.answer.tookToken() {
 			throttle.refund()
 		}
-		if a.answer.fromNtfy && throttle.startCheck(time.Now()) {
-			t.running.Go(func() { throttle.setExempt(time.Now(), t.isExempt(ctx, a.id.device)) })
+		if a.answer.FromNtfy && throttle.startCheck(time.Now()) {
+			t.running.Go(func() {
+				// The limit is for each address, so the node that sends the notifications must ask.
+				check, err := t.performAt(ctx, a.answer.node, t.newJob(jobExempt, a.user, a.item))
+				throttle.setExempt(time.Now(), err == nil && check.Exempt)
+			})
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -373,7 +376,7 @@ func (t *term) collectResults() (devices []fsm.DeviceReport) {
 		}
 		if a.outcome == failed {
 			n.failures++
-			n.throttled = a.answer.status == http.StatusTooManyRequests
+			n.throttled = a.answer.Status == http.StatusTooManyRequests
 			n.started = false
 			n.retryAt = t.now.Add(a.backoff())
 		} else if a.receipt {

@@ -71,16 +71,7 @@ func isFromNtfy(body []byte) bool {
 // exempts this node from its rate limit. ntfy does not say so directly. But it counts the messages
 // of an address unless that is in visitor-request-limit-exempt-hosts.
 func (s *Sender) isExempt(ctx context.Context, d parley.Device) bool {
-	topic, err := url.Parse(d.Endpoint)
-	if err != nil {
-		return false
-	}
-	account := url.URL{Scheme: topic.Scheme, Host: topic.Host, Path: "/v1/account"}
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, account.String(), http.NoBody)
-	if err != nil {
-		return false
-	}
-	resp, err := s.client.Do(r)
+	resp, err := s.askHost(ctx, d, http.MethodGet, "/v1/account")
 	if err != nil {
 		return false
 	}

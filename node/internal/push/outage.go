@@ -44,7 +44,8 @@ func (s *Sender) reportFailure(a *attempt, why string) {
 	s.outages.byService[a.service] = outage{t.first, now, oneLine(why, maxText)}
 }
 
-// Warnings returns a line for operators about each push service that keeps failing.
+// Warnings returns a line for operators about each push service that keeps failing, or that only
+// other nodes reach.
 func (s *Sender) Warnings() (lines []string) {
 	s.outages.mu.Lock()
 	defer s.outages.mu.Unlock()
@@ -52,11 +53,11 @@ func (s *Sender) Warnings() (lines []string) {
 		t := s.outages.byService[service]
 		if t.last.Sub(t.first) >= warnAfter && time.Since(t.last) < retryFor {
 			lines = append(lines, fmt.Sprintf(
-				"%s accepts no notifications (%s): check that this node reaches it; the log names the users",
+				"%s accepts no notifications (%s): check that it runs and that the nodes reach it; the log names the users",
 				service, t.lastError))
 		}
 	}
-	return lines
+	return append(lines, s.detours.warnings()...)
 }
 
 // warn logs a warning, subject to a rate limit. Users choose their devices, so without the limit

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -69,16 +68,20 @@ func newClient(transport http.RoundTripper) *http.Client {
 }
 
 // deliver posts a notification to the push service of its device.
-func (s *Sender) deliver(ctx context.Context, a *attempt, keys string) outcome {
-	notification, err := s.compose(a)
+func (s *Sender) deliver(ctx context.Context, a *attempt) outcome {
+	j := s.newJob(jobNotify, a.user, a.item)
+	j.Mailbox, j.Message, j.Reminder, j.More = a.mailbox, a.message, a.id.reminder, a.record.More
+	if a.receipt {
+		j.Kind, j.Reminder = jobWithdraw, a.id.withdrawn
+	}
+	var err error
+	a.answer, err = s.send(ctx, a.id.device, j, hedgeAfter)
 	if err != nil {
 		return failed
 	}
-	if notification == nil {
+	if a.answer.Text == "" {
 		return obsolete
 	}
-	a.conversation = notification.Conversation
-	a.answer = s.post(ctx, a.id.device, notification, keys)
 	a.answer.exhausted = s.throttles.of(a.service).observe(time.Now(), a.id.device, a.failing, a.answer)
 	switch {
 	case a.answer.accepted():
@@ -86,22 +89,22 @@ func (s *Sender) deliver(ctx context.Context, a *attempt, keys string) outcome {
 		return sent
 	case a.receipt && !a.answer.isTemporary():
 		return obsolete // only ntfy knows the request, so this says nothing about another URL
-	case a.answer.gone:
-		s.warn("a push service does not know a browser, removing it", "user", a.user, "service", a.service, "status", a.answer.text)
+	case a.answer.Gone:
+		s.warn("a push service does not know a browser, removing it", "user", a.user, "service", a.service, "status", a.answer.Text)
 		return gone // the web client subscribes again when it finds its device missing
 	case ctx.Err() == nil:
-		s.reportFailure(a, a.answer.text)
+		s.reportFailure(a, a.answer.Text)
 	}
 	return failed
 }
 
 // post sends a notification to the push service of a device.
-func (s *Sender) post(ctx context.Context, d parley.Device, n *Notification, keys string) answer {
+func (s *Sender) post(ctx context.Context, d parley.Device, n *Notification) answer {
 	var resp *http.Response
 	var err error
 	switch service := d.Service(); {
 	case service == parley.ServiceBrowser:
-		resp, err = s.postEncrypted(ctx, d, n, keys)
+		resp, err = s.postEncrypted(ctx, d, n)
 	case service == parley.ServiceGotify:
 		resp, err = s.postGotify(ctx, d, n)
 	case n.withdraws:
@@ -110,34 +113,31 @@ func (s *Sender) post(ctx context.Context, d parley.Device, n *Notification, key
 		resp, err = s.postNtfy(ctx, d, n)
 	}
 	if err != nil {
-		return answer{text: describeError(err)}
+		return answer{Text: describeError(err)}
 	}
 	return readAnswer(d, resp)
 }
 
-// compose builds the notification for an attempt, or returns nil if it is no longer wanted. The
-// delivery may have waited for minutes, so the subscription, the policy and the message are checked again.
-func (s *Sender) compose(a *attempt) (*Notification, error) {
-	if a.receipt {
-		return s.composeWithdrawal(a), nil
-	}
-	sub, subscribed := s.subscriber(a.key, a.record)
+// compose builds the notification for a message, or returns nil if it is no longer wanted. The
+// delivery may have waited for minutes, so the subscription, the account and the message are checked again.
+func (s *Sender) compose(j job, d parley.Device) (*Notification, error) {
+	delivery := &record{Reminder: j.Reminder, More: j.More}
+	sub, subscribed := s.subscriber(j.key(), delivery)
 	policy := s.State.Policy()
-	account, err := s.State.Account(a.user)
+	account, err := s.State.Account(j.User)
 	lockedOut := account.Disabled || account.Verifier == "" && policy.Auth == parley.AuthRequired
-	allowed := policy.PushHosts.Service(a.id.device.Host()) != ""
-	if err != nil || !subscribed || lockedOut || !allowed || !slices.Contains(sub.Devices, a.item) {
+	if err != nil || !subscribed || lockedOut {
 		return nil, err
 	}
-	m, err := s.message(a.mailbox, a.message)
-	if u, open := s.State.OpenUrgent(a.message); open {
+	m, err := s.message(j.Mailbox, j.Message)
+	if u, open := s.State.OpenUrgent(j.Message); open {
 		m = cmp.Or(m, &parley.Message{ID: u.ID, From: u.From})
-	} else if m == nil || a.record.Reminder > 0 || m.ID <= sub.Read || s.isQuiet(&sub) {
+	} else if m == nil || j.Reminder > 0 || m.ID <= sub.Read || s.isQuiet(&sub) {
 		return nil, err
 	}
-	n := describe(&sub, m, a.record, policy.PushText)
-	if n.Urgent && a.id.device.Service() == parley.ServiceNtfy {
-		n.confirmSecret = s.State.ConfirmSecret(a.user, a.device, a.message)
+	n := describe(&sub, m, delivery, policy.PushText)
+	if n.Urgent && d.Service() == parley.ServiceNtfy {
+		n.confirmSecret = s.State.ConfirmSecret(j.User, j.Device, j.Message)
 	}
 	return n, err
 }
@@ -190,12 +190,12 @@ func oneLine(text string, limit int) string {
 }
 
 // postEncrypted sends a notification to a browser with Web Push (RFC 8030 and 8291).
-func (s *Sender) postEncrypted(ctx context.Context, d parley.Device, a *Notification, keys string) (*http.Response, error) {
+func (s *Sender) postEncrypted(ctx context.Context, d parley.Device, a *Notification) (*http.Response, error) {
 	text, err := json.Marshal(a)
 	if err != nil {
 		return nil, err
 	}
-	public, private, _ := strings.Cut(keys, " ")
+	public, private, _ := strings.Cut(s.State.PushKey(), " ")
 	subscription := &webpush.Subscription{Endpoint: d.Endpoint, Keys: d.Keys}
 	return webpush.SendNotificationWithContext(ctx, text, subscription, &webpush.Options{
 		HTTPClient:      s.client,
@@ -213,7 +213,7 @@ func (s *Sender) postEncrypted(ctx context.Context, d parley.Device, a *Notifica
 
 // linkTo returns the URL at which the web client shows the message of a notification, or "".
 //
-// It names this node, unless the nodes share an origin. This node is the leader, so it is alive. If
+// It names this node, unless the nodes share an origin. This node sends the link, so it is alive. If
 // it dies, the next reminder comes from another node, with a link to that.
 func (s *Sender) linkTo(n *Notification) string {
 	if s.WebURL == "" {

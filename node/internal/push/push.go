@@ -1,5 +1,6 @@
 // Package push sends notifications to the phones and browsers of users who have not read their
-// messages. It runs only on the leader.
+// messages. The leader decides what to send. If it cannot reach a push service, it asks its peers to
+// make the requests (route.go, job.go).
 //
 // Once a second, it takes a step:
 //
@@ -57,15 +58,22 @@ type Config struct {
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
 
+	// Peers returns the names of the other nodes to which this one is connected.
+	Peers func() []string
+	// Call sends a request to a peer, where [Sender.HandleCall] answers it.
+	Call func(ctx context.Context, peer string, body []byte) ([]byte, error)
+
 	transport http.RoundTripper // replaces the network in tests
 }
 
-// Sender sends the cluster's push notifications while its node is the leader.
+// Sender sends the cluster's push notifications while its node is the leader, and otherwise
+// those that the leader asks it to.
 type Sender struct {
 	Config
 	client    *http.Client
 	outcomes  *prometheus.CounterVec
 	outages   outages
+	detours   detours
 	throttles throttles
 	tests     testLimiter
 }
@@ -74,6 +82,7 @@ type Sender struct {
 func New(cfg Config) *Sender {
 	s := &Sender{Config: cfg, client: newClient(cfg.transport)}
 	s.outages.byService = make(map[string]outage)
+	s.detours.byService = make(map[string]detour)
 	s.outages.logLimit.PerMinute = 10
 	s.outcomes = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "parley_push_notifications_total",
@@ -169,7 +178,7 @@ func (t *term) step(ctx context.Context) error {
 	if a.Key == "" && t.State.Policy().PushHosts != "" {
 		return t.createVAPIDKeys()
 	}
-	if err := t.announceResets(ctx, a.Key); err != nil {
+	if err := t.announceResets(ctx); err != nil {
 		return err
 	}
 	if !a.On {
@@ -185,7 +194,7 @@ func (t *term) step(ctx context.Context) error {
 	if err := t.save(upTo, devices); err != nil {
 		return err
 	}
-	t.startDeliveries(ctx, a.Key)
+	t.startDeliveries(ctx)
 	return nil
 }
 

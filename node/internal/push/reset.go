@@ -18,7 +18,7 @@ const announceFor = 15 * time.Second
 // announceResets notifies the devices of users whose password is about to be reset, and replicates which
 // resets may go on. A reset removes the devices, so it cannot use a pending delivery, which needs them.
 // It waits in the state instead, and a new leader announces it again.
-func (t *term) announceResets(ctx context.Context, keys string) error {
+func (t *term) announceResets(ctx context.Context) error {
 	t.mu.Lock()
 	done := t.announced
 	t.announced = nil
@@ -37,7 +37,7 @@ func (t *term) announceResets(ctx context.Context, keys string) error {
 		}
 		t.announcing[r.AnnouncedReset] = true
 		t.running.Go(func() {
-			t.announceReset(ctx, r, keys)
+			t.announceReset(ctx, r)
 			if ctx.Err() != nil { // it was cut short, so it is left to the next leader
 				return
 			}
@@ -53,45 +53,55 @@ func (t *term) announceResets(ctx context.Context, keys string) error {
 // announceReset notifies all devices of a user, and returns when their push services have answered, or
 // after announceFor. Quiet hours do not apply, and neither does it matter if the user is disabled:
 // an administrator could otherwise choose a way to take over the account unnoticed.
-func (s *Sender) announceReset(ctx context.Context, r fsm.BegunReset, keys string) {
+func (s *Sender) announceReset(ctx context.Context, r fsm.BegunReset) {
 	ctx, cancel := context.WithTimeout(ctx, announceFor)
 	defer cancel()
-	n := &Notification{
-		Tag:   parley.MessageID(r.Link), // so that no other notification replaces it
-		Reset: true,
-		Title: "Your password is being reset",
-		Body: fmt.Sprintf("Somebody uses a link from %s to set a new password for %s. "+
-			"This device is logged out, and gets no more notifications.", r.Creator, r.Name),
-	}
 	var posts sync.WaitGroup
 	for _, item := range r.Devices {
 		device, _ := parley.ParseDevice(item.Value)
-		service := s.State.Policy().PushHosts.Service(device.Host())
+		service := s.serviceOf(device)
 		if service == "" {
 			continue
 		}
 		posts.Go(func() {
-			a := s.postUntilAnswered(ctx, r.User, service, device, n, keys)
+			a := s.postUntilAnswered(ctx, service, device, s.newJob(jobReset, r.User, item))
 			if a.accepted() {
 				s.count(sent)
 				return
 			}
 			s.count(lost)
-			s.warn("cannot notify a device of a password reset", "user", r.User, "service", service, "status", a.text)
+			s.warn("cannot notify a device of a password reset", "user", r.User, "service", service, "status", a.Text)
 		})
 	}
 	posts.Wait()
 }
 
+// composeReset returns the notification of a user's password reset, or nil if none waits for it.
+func (s *Sender) composeReset(user string) *Notification {
+	for _, r := range s.State.BegunResets() {
+		if r.User == user {
+			return &Notification{
+				Tag:   parley.MessageID(r.Link), // so that no other notification replaces it
+				Reset: true,
+				Title: "Your password is being reset",
+				Body: fmt.Sprintf("Somebody uses a link from %s to set a new password for %s. "+
+					"This device is logged out, and gets no more notifications.", r.Creator, r.Name),
+			}
+		}
+	}
+	return nil
+}
+
 // postUntilAnswered retries a notification while its push service is down or overloaded, until ctx ends.
-func (s *Sender) postUntilAnswered(ctx context.Context, user, service string, d parley.Device, n *Notification, keys string) answer {
+func (s *Sender) postUntilAnswered(ctx context.Context, service string, d parley.Device, j job) answer {
 	for failures := 0; ; failures++ {
-		s.throttles.of(service).charge(time.Now(), user)
-		a := s.post(ctx, d, n, keys)
+		s.throttles.of(service).charge(time.Now(), j.User)
+		a, err := s.send(ctx, d, j, hedgeAfter)
 		if !a.tookToken() {
 			s.throttles.of(service).refund()
 		}
-		if !a.isTemporary() || !pause.For(ctx, pause.Backoff(failures, stepInterval, maxBackoff)) {
+		unwanted := err == nil && a.Text == ""
+		if unwanted || !a.isTemporary() || !pause.For(ctx, pause.Backoff(failures, stepInterval, maxBackoff)) {
 			return a
 		}
 	}

@@ -462,6 +462,7 @@ func (s *schedule) lead() {
 		for ctx.Err() == nil {
 			s.elected.Store(new(time.Now()))
 			cfg := Config{State: s.state, Now: time.Now, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), transport: s}
+			cfg.Peers = noPeers
 			_ = New(cfg).Run(ctx, s.store)
 			pause.For(ctx, time.Second)
 		}

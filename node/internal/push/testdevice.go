@@ -1,6 +1,7 @@
 package push
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -35,12 +36,14 @@ func (s *Sender) Test(ctx context.Context, q parley.TestDevice, store func(fsm.N
 			testRate.Burst, testRate.Every, max(wait.Round(time.Second), time.Second))}, nil
 	}
 	device, _ := parley.ParseDevice(d.Value)
-	test := &Notification{Title: "Test", Body: "This device gets the notifications of Parley.", Renotify: true}
 	request, cancel := context.WithTimeout(ctx, testTimeout)
 	defer cancel()
-	throttle := s.throttles.of(s.State.Policy().PushHosts.Service(device.Host()))
+	throttle := s.throttles.of(s.serviceOf(device))
 	throttle.charge(time.Now(), d.User)
-	a := s.post(request, device, test, s.State.NotificationState().Key)
+	a, err := s.send(request, device, s.newJob(jobTest, d.User, d.Item), testTimeout/2)
+	if err != nil {
+		return parley.Result{}, err
+	}
 	a.exhausted = throttle.observe(time.Now(), device, !d.FailingSince.IsZero(), a)
 	if err := ctx.Err(); err != nil {
 		return parley.Result{}, err
@@ -50,7 +53,8 @@ func (s *Sender) Test(ctx context.Context, q parley.TestDevice, store func(fsm.N
 			return parley.Result{}, err
 		}
 	}
-	return parley.Result{Test: &parley.DeviceTest{Accepted: a.accepted(), Status: a.text}}, nil
+	status := cmp.Or(a.Text, "the device or the policy has changed during the test")
+	return parley.Result{Test: &parley.DeviceTest{Accepted: a.accepted(), Status: status}}, nil
 }
 
 // testLimiter has a token bucket for each user who has tested a device recently.

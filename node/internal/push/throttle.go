@@ -139,7 +139,7 @@ func (th *throttle) observe(now time.Time, d parley.Device, failing bool, a answ
 	th.mu.Lock()
 	defer th.mu.Unlock()
 	switch {
-	case a.status == http.StatusTooManyRequests:
+	case a.Status == http.StatusTooManyRequests:
 		th.pausedUntil = now.Add(pauseFor)
 		th.window = 1
 		if !failing { // otherwise the limit may be that of the device alone
@@ -153,7 +153,7 @@ func (th *throttle) observe(now time.Time, d parley.Device, failing bool, a answ
 		}
 		return now.Sub(th.refusedSince) >= exhaustedAfter
 	case a.accepted():
-		th.isNtfy = th.isNtfy || a.fromNtfy
+		th.isNtfy = th.isNtfy || a.FromNtfy
 		th.refusedSince = time.Time{}
 		if th.window > 0 {
 			th.window += windowGrowth

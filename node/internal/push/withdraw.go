@@ -1,6 +1,7 @@
 package push
 
 import (
+	"encoding/json"
 	"slices"
 
 	"github.com/parley-chat/parley/api/parley"
@@ -28,7 +29,7 @@ func (t *term) addReceipt(a *attempt) {
 		if t.receipts >= maxReceipts {
 			return
 		}
-		receipt = &record{Conversation: a.conversation}
+		receipt = &record{Conversation: a.answer.Conversation}
 	}
 	t.restart(receipt)
 	receipt.Shown = append(receipt.Shown, a.id.reminder)
@@ -86,19 +87,19 @@ func (t *term) prepareWithdrawal(k key, receipt *record) *attempt {
 }
 
 // composeWithdrawal returns the silent notification that replaces those of an urgent message in a
-// browser, or nil if the user has removed the device meanwhile.
-func (s *Sender) composeWithdrawal(a *attempt) *Notification {
-	d, _ := s.State.Device(a.user, a.device)
-	if d.Item != a.item || s.State.Policy().PushHosts.Service(a.id.device.Host()) == "" {
+// browser, or nil if its receipt is gone.
+func (s *Sender) composeWithdrawal(j job) *Notification {
+	var receipt record
+	if json.Unmarshal([]byte(s.State.PendingDelivery(j.key().receiptKey().String())), &receipt) != nil {
 		return nil
 	}
 	return &Notification{
-		Tag:          a.message,
-		Title:        a.record.Outcome,
+		Tag:          j.Message,
+		Title:        receipt.Outcome,
 		Body:         "The urgent message needs you no more",
-		Conversation: a.record.Conversation,
+		Conversation: receipt.Conversation,
 		Silent:       true,
-		reminder:     a.id.withdrawn,
+		reminder:     j.Reminder,
 		withdraws:    true,
 	}
 }

@@ -47,7 +47,7 @@ func inWorld(t *testing.T, test func(*world)) {
 			t.Fatal(err)
 		}
 		w := &world{T: t, clock: clock, state: state, service: pushservice.New(t), actors: map[string]*parley.Actor{"admin": {Root: true}}}
-		w.sender = New(Config{State: state, Now: clock.now, WebURL: "https://chat.test", Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), transport: w})
+		w.sender = w.newSender("https://chat.test", w)
 		w.policy("push.test other.test", true)
 		w.do("admin", parley.CreateRoom{Name: "#Ops"})
 		w.lead()
@@ -60,6 +60,15 @@ func inWorld(t *testing.T, test func(*world)) {
 	})
 }
 
+func (w *world) newSender(webURL string, network http.RoundTripper) *Sender {
+	return New(Config{
+		State: w.state, Now: w.clock.now, WebURL: webURL, Peers: noPeers,
+		Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), transport: network,
+	})
+}
+
+func noPeers() []string { return nil }
+
 func (w *world) lead() {
 	ctx, cancel := context.WithCancel(w.Context())
 	var running sync.WaitGroup
@@ -68,6 +77,7 @@ func (w *world) lead() {
 			_ = w.sender.Run(ctx, w.store)
 		}
 	})
+	running.Go(func() { w.sender.ProbeDetours(ctx) })
 	w.crash = func() { cancel(); running.Wait() }
 }
 
