@@ -161,16 +161,21 @@ func (d *Dir) Commit() error {
 // a log entry would be in raft-boltdb but not in the staging file, and bbolt would overwrite pages that its
 // last durable transaction needs. Package files does the same for the attachments.
 func (d *Dir) OpenStore(cfg Config) (*Store, error) {
-	if err := errors.Join(disk.Sync(d.path), syncFiles(d.dataPath()), syncFiles(d.statePath())); err != nil {
+	if err := d.syncData(disk.Sync); err != nil {
 		return nil, fmt.Errorf("cannot flush the node's data to its disk: %w", err)
 	}
 	cfg.Path, cfg.Fresh = filepath.Join(d.dataPath(), stableFile), d.Fresh
 	return Open(cfg)
 }
 
+// syncData fsyncs the log, the state and their directories. sync is [disk.Sync], except in tests.
+func (d *Dir) syncData(sync func(path string) error) error {
+	return errors.Join(sync(d.path), syncFiles(d.dataPath(), sync), syncFiles(d.statePath(), sync))
+}
+
 // syncFiles fsyncs a directory and the files in it. It follows symbolic links. It skips what is missing or
 // may not be read, because nothing can be built on that.
-func syncFiles(dir string) error {
+func syncFiles(dir string, sync func(path string) error) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return unlessUnreadable(err)
@@ -179,13 +184,13 @@ func syncFiles(dir string) error {
 		path := filepath.Join(dir, e.Name())
 		info, err := os.Stat(path)
 		if err == nil && info.Mode().IsRegular() {
-			err = disk.Sync(path)
+			err = sync(path)
 		}
 		if unlessUnreadable(err) != nil {
 			return err
 		}
 	}
-	return disk.Sync(dir)
+	return sync(dir)
 }
 
 func unlessUnreadable(err error) error {
