@@ -49,6 +49,8 @@ type identity struct {
 	LastEntry store.EntryID `json:"last_entry"` // its newest entry that may have been acknowledged to a client
 	Committed store.EntryID `json:"committed"`  // the newest entry that it has applied
 
+	ReachesLeader bool `json:"reaches_leader,omitempty"` // it leads, or has a connection to the leader
+
 	Uptime time.Duration `json:"uptime"`
 
 	Flush time.Duration `json:"flush"` // the fsync latency to expect if it leads; 0 if unknown
@@ -138,6 +140,7 @@ func (n *Node) identity() identity {
 	id.Term = n.raft.CurrentTerm()
 	id.Applied = n.fsm.Applied()
 	id.Reachable = true
+	id.ReachesLeader = n.reachesLeader()
 	id.Version = n.fsm.Version()
 	id.LastEntry = n.store.EntryID(id.Last)
 	id.Committed = n.store.Committed()

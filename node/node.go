@@ -102,6 +102,8 @@ type Node struct {
 	roundTrips roundTrips
 	lags       lagTracker
 
+	relay atomic.Pointer[string] // the name of the peer that relays the commands of webhooks, or nil
+
 	space    atomic.Pointer[diskUsage] // the latest measurement of the disk, or nil
 	diskFull atomic.Bool               // the free space is below the reserve
 
@@ -338,6 +340,7 @@ func (n *Node) start() {
 	n.background(func() { n.housekeeping(ctx) })
 	n.background(func() { n.trackContact(ctx) })
 	n.background(func() { n.reconcileFiles(ctx) })
+	n.background(func() { n.trackRelay(ctx) })
 	n.background(func() { n.askPeers(ctx) })
 	if n.needsBoot() {
 		n.background(func() { n.boot(ctx) })

@@ -24,6 +24,15 @@ func (n *Node) Start(ctx context.Context, r parley.Request, done func(parley.Res
 		done(parley.Result{}, err)
 		return
 	}
+	if relay := n.currentRelay(); relay != "" && isFromWebhook(r) && !n.stopping.Load() {
+		n.cfg.Network.Peer(relay).Start(ctx, r, done)
+		return
+	}
+	n.startAtLeader(ctx, r, done)
+}
+
+// startAtLeader proposes a command, or forwards it to the leader. Without a leader, it refuses the command.
+func (n *Node) startAtLeader(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
 	l := n.leader.Load()
 	if l.ID != "" && !l.Self && !n.stopping.Load() {
 		n.cfg.Network.Peer(l.ID).Start(ctx, r, done)
@@ -114,13 +123,18 @@ func (n *Node) limiterFor(q parley.Query) *fair.CPULimiter {
 	return nil
 }
 
-// Local returns a view of this node that never forwards to the leader. It serves the commands that
-// other nodes have forwarded, so that they cannot travel in circles.
+// Local returns the view of this node that serves what other nodes have forwarded. It forwards nothing
+// again, so that no request travels in circles, except that it relays the commands of webhooks to its leader.
+// Those cannot circle either, because a former leader can only follow the leader of a later term.
 func (n *Node) Local() parley.Service { return local{n} }
 
 type local struct{ n *Node }
 
 func (l local) Start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
+	if isFromWebhook(r) {
+		l.n.startAtLeader(ctx, r, done)
+		return
+	}
 	l.n.startLocal(ctx, r, done)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/fair"
+	"github.com/parley-chat/parley/internal/name"
 )
 
 // Budget holds the resources that a node shares among its clients, with a quota for each address.
@@ -35,6 +36,9 @@ type Budget struct {
 	Suspended *fair.Semaphore
 	// MaxConns is how many connections fit into the memory limit, at the fixed cost of each.
 	MaxConns int
+	// HasRelay reports whether a peer relays the commands of webhooks, which then need not wait for this
+	// node to find a leader. It may be nil.
+	HasRelay func() bool
 
 	leadership parley.Leadership // nil means that there is always a leader
 }
@@ -76,7 +80,7 @@ func NewBudget(leadership parley.Leadership) *Budget {
 // Service wraps the services that of returns, so that each command and query is charged to the quota
 // of the client's address.
 func (b *Budget) Service(of func(address string) parley.Service) func(address string) parley.Service {
-	return func(address string) parley.Service { return client{of(address), b, address} }
+	return func(address string) parley.Service { return client{svc: of(address), b: b, who: address} }
 }
 
 // Login is like [Budget.Service], for clients that log in.
@@ -86,7 +90,7 @@ func (b *Budget) Login(login parley.Login) parley.Login {
 		if err != nil {
 			return nil, id, err
 		}
-		return client{svc, b, who.Address}, id, nil
+		return client{svc: svc, b: b, who: who.Address, webhook: name.IsRoom(id.User)}, id, nil
 	}
 }
 
@@ -96,6 +100,8 @@ type client struct {
 	svc parley.Service
 	b   *Budget
 	who string
+
+	webhook bool
 }
 
 var _ parley.Subscriber = client{}
@@ -104,7 +110,9 @@ var _ parley.Subscriber = client{}
 // size. Between attempts it holds none, so it blocks nobody.
 func (c client) Start(ctx context.Context, r parley.Request, done func(parley.Result, error)) {
 	slots := fair.Slots(parley.SizeOf(r.Command))
-	c.b.awaitLeader(ctx)
+	if relayed := c.webhook && c.b.HasRelay != nil && c.b.HasRelay(); !relayed {
+		c.b.awaitLeader(ctx)
+	}
 	if err := c.b.Commands.Acquire(ctx, c.who, slots); err != nil {
 		done(parley.Result{}, parley.Errorf(parley.CodeOverloaded, "canceled before the command had begun: %v", err))
 		return

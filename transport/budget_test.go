@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/internal/fair"
 )
 
@@ -55,4 +56,34 @@ func TestQueriesWaitForOtherNodesTogetherUpToTheQuota(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestOnlyRelayedWebhooksDoNotWaitForALeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fake := parleytest.NewFake()
+		defer fake.Close()
+		b := NewBudget(func() (parley.Leader, <-chan struct{}) { return parley.Leader{}, nil })
+		login := b.Login(func(_ context.Context, who parley.Credentials) (parley.Service, parley.Identity, error) {
+			return fake, parley.Identity{User: who.User}, nil
+		})
+		for _, c := range []struct {
+			user         string
+			relay, waits bool
+		}{
+			{user: "#ops", relay: true},
+			{user: "#ops", waits: true},
+			{user: "ann", relay: true, waits: true},
+		} {
+			b.HasRelay = func() bool { return c.relay }
+			svc, _, err := login(t.Context(), parley.Credentials{User: c.user})
+			if err != nil {
+				t.Fatal(err)
+			}
+			began := time.Now()
+			_, err = parley.Do(t.Context(), svc, parley.Request{Command: parley.Send{To: "#ops", Body: "disk full"}})
+			if waited := time.Since(began); err != nil || (waited > 0) != c.waits {
+				t.Errorf("%+v: waited %v, error %v", c, waited, err)
+			}
+		}
+	})
 }

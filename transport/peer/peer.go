@@ -92,7 +92,7 @@ const (
 
 // Handler handles what other nodes forward to this one.
 type Handler struct {
-	// Service runs forwarded commands. It must not forward them again.
+	// Service runs forwarded commands. It must not let them travel in circles.
 	Service parley.Service
 	// Call answers calls. from is the name that has the caller's key; nil: calls are
 	// refused with CodeUnsupported.

@@ -33,6 +33,10 @@ type Config struct {
 	Cluster parley.Service
 	// Nodes returns the client addresses of all nodes. Required.
 	Nodes func() []string
+	// Address is the client address that this node advertises. It is required with Failover.
+	Address string
+	// Failover lets the gateway redirect posts that this node cannot store. If it is nil, none is redirected.
+	Failover Failover
 	// Origins are further origins of the web client, such as https://chat.example.org behind a proxy.
 	Origins []string
 	// Kill ends this process like a crash, for demonstrations. If it is not nil, clients on this

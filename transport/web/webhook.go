@@ -53,7 +53,7 @@ func (g *Gateway) serveHook(w http.ResponseWriter, r *http.Request) {
 	p := &postRequest{g: g, w: w, r: r}
 	defer p.release()
 	if err := p.hook(); err != nil {
-		g.refuse(w, toSlackError(err))
+		g.refuseHook(w, r, toSlackError(err))
 		return
 	}
 	if p.post.ForNtfy || strings.HasSuffix(r.URL.Path, "/message") { // the clients of ntfy and Gotify expect JSON
@@ -91,6 +91,9 @@ func (p *postRequest) isHook() bool { return strings.HasPrefix(p.r.URL.Path, "/h
 func (p *postRequest) hook() error {
 	if p.r.PathValue("token") == "" {
 		return refusal(parley.CodeUnauthenticated, parley.ReasonLoginRequired, "the token is missing: post to /hooks/TOKEN")
+	}
+	if err := p.refuseIfCutOff(); err != nil {
+		return err
 	}
 	if err := p.login(p.r.PathValue("token")); err != nil {
 		return err
@@ -222,7 +225,7 @@ func (p *postRequest) send(to, kind, re string) (id string, err error) {
 	case p.post.Group != "":
 		group := sha256.Sum256([]byte(p.post.Group))
 		attributes[parley.AttrKey] = hex.EncodeToString(group[:8])
-	case strings.HasPrefix(p.r.UserAgent(), "Alertmanager/"):
+	case isAlertmanager(p.r):
 		// Alertmanager repeats a post if the response was lost, so its posts are deduplicated. Other
 		// senders repeat a text on purpose.
 		attributes[parley.AttrKey] = hex.EncodeToString(p.sum[:8])

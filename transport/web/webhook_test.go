@@ -20,8 +20,11 @@ import (
 )
 
 // newRoom returns a world in which ann has the room #ops, a webhook for it, and a token of her own.
-func newRoom(t *testing.T) (w *world, hook, own string) {
-	w = newWorld(t, Config{})
+func newRoom(t *testing.T) (w *world, hook, own string) { return newRoomWith(t, Config{}) }
+
+// newRoomWith is newRoom with a configuration of the gateway.
+func newRoomWith(t *testing.T, cfg Config) (w *world, hook, own string) {
+	w = newWorld(t, cfg)
 	w.call("CreateUser", `{"name":"ann","password":"correct horse"}`, 200, "")
 	w.call("CreateRoom", `{"name":"#ops"}`, 200, "", "Authorization", basic("correct horse"))
 	return w, w.issue(parley.Token{Scope: parley.ScopeSend, Room: "#ops", Label: "alerts"}), w.issue(parley.Token{Scope: parley.ScopeSend})

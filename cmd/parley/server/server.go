@@ -145,6 +145,7 @@ func (v *server) start(ctx context.Context) (err error) {
 	})
 	v.adminSession = parley.NewSession(v.auth.Root())
 	v.budget = transport.NewBudget(v.node.Leadership)
+	v.budget.HasRelay = v.node.HasRelay
 	v.irc = v.newIRC()
 	v.peers.Serve(peer.Handler{
 		Service: v.node.Local(), Call: v.handleCall, Files: v.node.HandleFiles,
