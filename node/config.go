@@ -126,6 +126,9 @@ type Config struct {
 
 	Logger  *slog.Logger          // nil discards the log
 	Metrics prometheus.Registerer // nil exports no metrics
+
+	// WrapStableStore, if not nil, wraps the store of the term and the vote. Simulations use it to delay writes.
+	WrapStableStore func(raft.StableStore) raft.StableStore
 }
 
 // MinTrailingLogs is the lowest safe value of Config.TrailingLogs. It exceeds Raft's

@@ -100,6 +100,7 @@ type Node struct {
 
 	flushes    flushStats // the latency of log flushes
 	roundTrips roundTrips
+	backoff    electionBackoff
 	lags       lagTracker
 
 	relay atomic.Pointer[string] // the name of the peer that relays the commands of webhooks, or nil
@@ -260,11 +261,15 @@ func (n *Node) reconcileLog() error {
 func (n *Node) startRaft() (err error) {
 	n.entries = n.store.Log()
 	n.store.Attach()
+	stable := n.store.Stable()
+	if n.cfg.WrapStableStore != nil {
+		stable = n.cfg.WrapStableStore(stable)
+	}
 	started := make(chan struct{})
 	go func() { // in its own goroutine, because a storage error terminates the goroutine that hits it
 		defer close(started)
 		n.raft, err = raft.NewRaft(n.raftConfig(), durable{n.fsm, n.store, n.storeAppliedNodes},
-			n.entries, n.store.Stable(), n.fsm.Snapshots(), n.link)
+			n.entries, stable, n.fsm.Snapshots(), n.link)
 	}()
 	<-started
 	if failure := n.Err(); failure != nil {

@@ -161,7 +161,7 @@ func (n *Node) pingNode(ctx context.Context, name string) {
 }
 
 // adaptToDistance updates what depends on the round trips and on this node's role: the distance to a
-// majority, and Raft's timeouts.
+// majority, and Raft's timeouts, which include the backoff of elections.
 func (n *Node) adaptToDistance() {
 	voters := serverNames(n.voters())
 	var distances []time.Duration // 0 for this node
@@ -177,7 +177,7 @@ func (n *Node) adaptToDistance() {
 
 	current := n.raft.ReloadableConfig()
 	next := current
-	next.ElectionTimeout = n.electionTimeout()
+	next.ElectionTimeout = n.electionTimeout() + n.updateElectionBackoff()
 	next.HeartbeatTimeout = next.ElectionTimeout
 	if n.raft.State() == raft.Leader {
 		// A leader uses this only to pace its heartbeats, which must keep up with a lease that cannot be changed.

@@ -11,9 +11,12 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley/cmd/parley/chaos/check"
 	"github.com/parley-chat/parley/internal/pause"
@@ -53,6 +56,8 @@ type host struct {
 	node   *node.Node // nil: no process
 	join   bool       // it has lost its data once: it must join
 	secret string     // its --join-secret
+
+	voteDelay atomic.Int64 // a time.Duration; see SlowVotes
 }
 
 // joinSecret is the --join-secret of all nodes, until Recover changes it.
@@ -105,6 +110,8 @@ func (c *Cluster) config(m *host) node.Config {
 		SnapshotInterval: 2 * time.Second, TrailingLogs: c.trailing, Clock: clock,
 		LogBytes: logBytes,
 		Logger:   c.log.With("node", m.name, "start", m.starts),
+
+		WrapStableStore: func(s raft.StableStore) raft.StableStore { return slowStableStore{s, &m.voteDelay} },
 	}
 }
 
