@@ -108,8 +108,8 @@ chaos-compose: ## the same against containers; needs Docker
 	deploy/chaos-compose.sh
 
 .PHONY: sim
-sim: ## simulate SEEDS (1000) clusters with clients and as many with changing members; SEED=n is the first seed; TOPOLOGY=lan or far
-	cd test/lab/sim && $(GO) test -run '^Test(Sim|Churn)$$' -count=1 -timeout 120m -seeds $(SEEDS) -seed $(SEED) -topology '$(TOPOLOGY)'
+sim: ## simulate SEEDS (1000) clusters each with clients, with changing members, and with two lasting faults; SEED=n is the first seed; TOPOLOGY=lan or far
+	cd test/lab/sim && $(GO) test -run '^Test(Sim|Churn|Progress)$$' -count=1 -timeout 120m -seeds $(SEEDS) -seed $(SEED) -topology '$(TOPOLOGY)'
 
 .PHONY: model-files
 model-files: ## search 20,000 random schedules for one that loses a file; SEED=n is the first seed

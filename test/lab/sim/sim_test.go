@@ -59,16 +59,23 @@ func TestChurn(t *testing.T) {
 	})
 }
 
+// chooseSeeds returns the first seed and the number of seeds that the flags ask for.
+func chooseSeeds() (first uint64, n int) {
+	if isSample() {
+		return 1, 2
+	}
+	return cmp.Or(*seed, 1+rand.Uint64N(1<<40)), max(*seeds, 1)
+}
+
 // maker makes the simulation of a seed.
 type maker func(seed uint64, dir string) (*Simulation, error)
 
 // search runs the simulations that the flags ask for. Without flags, it runs the seeds 1 and 2, and the fixed ones.
 func search(t *testing.T, fixed []uint64, newSim maker) {
-	first, n, list := *seed, max(*seeds, 1), []uint64{}
+	first, n := chooseSeeds()
+	var list []uint64
 	if isSample() {
-		first, n, list = 1, 2, fixed
-	} else if first == 0 {
-		first = 1 + rand.Uint64N(1<<40)
+		list = fixed
 	}
 	for i := range uint64(n) {
 		list = append(list, first+i)
