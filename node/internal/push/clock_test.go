@@ -117,3 +117,42 @@ func TestWrongClocksDoNotChangeARest(t *testing.T) {
 		}
 	})
 }
+
+func TestElectionsDoNotProlongAPageWithoutNotifications(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.policy("", true)
+		id := w.send("Ann", "#ops", "@bob down", urgent)
+		for range 10 {
+			if _, open := w.state.OpenUrgent(id); !open {
+				w.Fatal("the message has ended early")
+			}
+			w.crash()
+			w.lead()
+			w.pass(181)
+		}
+		if state := w.state.UrgentOutcome(id).State; state != parley.UrgentUnconfirmed {
+			w.Errorf("after 30 minutes, the message is %s", state)
+		}
+	})
+}
+
+func TestElectionsDoNotHoldUpAnEscalation(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.join("Dee")
+		w.addURL("Dee", "dee")
+		w.answerWith(http.StatusNotFound)
+		w.send("Ann", "dee", "hi")
+		w.want(15) // Dee's only device now counts as failing
+		w.serveOther(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+		w.send("Ann", "#ops", "@dee down", urgent)
+		notifications := 0
+		for range 10 { // no leader lasts until its attempt has timed out
+			w.crash()
+			w.lead()
+			notifications += len(w.pass(8))
+		}
+		if notifications == 0 {
+			w.Error("after 80 seconds, the message has notified nobody")
+		}
+	})
+}

@@ -105,6 +105,7 @@ type term struct {
 	store func(fsm.NotificationProgress) error
 	now   time.Time // the start of the current step, on the monotonic clock
 	early bool      // the current step is an early one
+	off   bool      // notifications were off at the last look
 	// stamp is the cluster's time at the start of the current step, in Unix milliseconds. It grows even while
 	// that time stands still, because reminders take turns by it.
 	stamp int64
@@ -140,6 +141,7 @@ func (s *Sender) Run(ctx context.Context, store func(fsm.NotificationProgress) e
 	t := &term{
 		Sender:       s,
 		store:        store,
+		off:          !s.State.NotificationState().On,
 		pending:      loadPending(s.State.PendingDeliveries(), s.Now()),
 		pages:        make(map[parley.MessageID]*openPage),
 		rests:        make(map[deviceKey]rest),
@@ -175,6 +177,7 @@ func (t *term) step(ctx context.Context) error {
 		return err
 	}
 	a := t.State.NotificationState()
+	t.off = !a.On
 	if a.Key == "" && t.State.Policy().PushHosts != "" {
 		return t.createVAPIDKeys()
 	}

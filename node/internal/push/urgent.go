@@ -41,8 +41,9 @@ func (t *term) awaitStep(ctx context.Context, steps <-chan time.Time) bool {
 
 // openPage is what only the leader knows about an open urgent message.
 type openPage struct {
-	age     stopwatch.Stopwatch
-	overdue *stopwatch.Stopwatch // since its escalation was first due; nil before that
+	age       stopwatch.Stopwatch
+	overdue   *stopwatch.Stopwatch // since its escalation was first due; nil before that
+	inherited bool                 // an earlier leader has had its first minute
 
 	tried         map[deviceKey]bool // the devices that have had an attempt, or may not have one
 	refusedAtRest map[deviceKey]bool // those that were refused again when it interrupted their rest
@@ -56,9 +57,16 @@ func (t *term) ageOf(u fsm.Urgent) time.Duration {
 		if n := t.records[key{mailbox: u.Mailbox, message: u.ID}]; n != nil {
 			committed = time.Duration(n.Reminder-1) * notifyInterval
 		}
+		atMost := committed + notifyInterval
+		if t.off {
+			// No reminders are committed, so each leader would begin anew, and the message might never end.
+			// One minute remains, in which the room can see an escalation.
+			atMost = parley.UrgentFor - notifyInterval
+		}
 		estimate := time.UnixMilli(t.stamp).Sub(u.Time)
 		t.pages[u.ID] = &openPage{
-			age:           stopwatch.Resume(estimate, committed, committed+notifyInterval),
+			age:           stopwatch.Resume(estimate, committed, atMost),
+			inherited:     committed > 0,
 			tried:         make(map[deviceKey]bool),
 			refusedAtRest: make(map[deviceKey]bool),
 		}
@@ -73,6 +81,9 @@ const maxEscalationWait = 20 * time.Second
 // device may have failed during an outage that is long over, which is no reason to wake the whole room.
 func (t *term) awaitsAttempt(id parley.MessageID) bool {
 	page := t.pages[id]
+	if page.inherited { // if each leader waited anew, frequent elections would prevent the escalation
+		return false
+	}
 	if page.overdue == nil {
 		page.overdue = new(stopwatch.Start())
 	}
