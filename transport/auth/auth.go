@@ -319,7 +319,9 @@ func (auth *Authorizer) byToken(ctx context.Context, c parley.Credentials) (*ser
 		}
 		a, err = auth.account(ctx, user)
 		t = auth.findToken(&a, hash)
-		leave(t != nil)
+		// Without a majority, the token may be right, and its retries must not run into the rate limit.
+		unchecked := parley.CodeOf(err) == parley.CodeNoQuorum && ctx.Err() == nil
+		leave(t != nil || unchecked)
 		if err != nil {
 			return nil, err
 		}

@@ -794,3 +794,23 @@ func TestTokensForgetNoPasswords(t *testing.T) {
 	s.guard.hasher.slots = nil // hashing blocks
 	s.login(who)
 }
+
+// A node without a leader cannot tell a new token from a wrong one. It must keep saying so, because a
+// webhook's sender is led to another node after that error, but not after a rate limit.
+func TestUncheckedTokenIsNoFailedLogin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fake := parleytest.NewFake()
+		defer fake.Close()
+		fake.OnGet(func(parley.Query) error { return parley.Errorf(parley.CodeNoQuorum, "there is no leader") })
+		g := quick(Config{Cluster: fake})
+		token := parley.Token{Scope: parley.ScopeSend, Room: "#ops"}
+		who := parley.Credentials{Token: token.Issue("ann"), Address: "192.0.2.1"}
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		for attempt := range 30 {
+			if _, _, err := g.Login(ctx, who); parley.CodeOf(err) != parley.CodeNoQuorum {
+				t.Fatalf("attempt %d: %v", attempt, err)
+			}
+		}
+	})
+}

@@ -71,8 +71,12 @@ func (g *Gateway) login(r *http.Request, who parley.Credentials) (svc parley.Ser
 	defer cancel()
 	who.Address = rpc.SourceOf(ctx).QuotaKey()
 	_ = transport.Retry(ctx, func() error { // the last attempt says more than the timeout
+		previous := err
 		svc, id, err = g.cfg.Login(ctx, who)
 		if parley.CodeOf(err) == parley.CodeOverloaded {
+			if previous != nil && ctx.Err() != nil {
+				err = previous // the timeout has cut this attempt short, so it does not show the cause
+			}
 			return nil // a retry would only add to the load
 		}
 		return err

@@ -10,11 +10,14 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"google.golang.org/grpc/peer"
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
+	"github.com/parley-chat/parley/internal/pause"
 )
 
 const alertmanagerAgent = "Alertmanager/0.25.0"
@@ -124,4 +127,21 @@ func TestPostIsRedirectedOnlyIfThatHelps(t *testing.T) {
 			t.Errorf("%+v: the status is %d", c, answer.Code)
 		}
 	}
+}
+
+// Failed logins from the sender's address delay each attempt, so the time usually runs out during a delay.
+func TestLoginDelayDoesNotHideALostLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		login := func(ctx context.Context, _ parley.Credentials) (parley.Service, parley.Identity, error) {
+			if !pause.For(ctx, 2*time.Second) {
+				return nil, parley.Identity{}, parley.Errorf(parley.CodeOverloaded, "canceled while the login was delayed")
+			}
+			return nil, parley.Identity{}, parley.Errorf(parley.CodeNoQuorum, "there is no leader")
+		}
+		g := &Gateway{cfg: Config{Login: login, RequestTimeout: 5 * time.Second}}
+		_, _, err := g.login(alertRequest(t, "https://n1:3000", "10.0.0.1:3000"), parley.Credentials{})
+		if parley.CodeOf(err) != parley.CodeNoQuorum {
+			t.Errorf("the login has failed with %v, which leads to no redirect", err)
+		}
+	})
 }
