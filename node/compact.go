@@ -46,13 +46,13 @@ func (c Compaction) Ended() bool { return c.Step == CompactDone || c.Step == Com
 const maxCompactions = 3
 
 // Compact removes everything that was erased or deleted before the call from the data directories of all
-// nodes, one node after the other, while they continue to serve. It needs a majority to begin. It returns
+// nodes, one node after the other, while they continue to serve. It needs a majority. It returns
 // the outcome for each node, sorted by name; one that fails does not stop the others. See ADR 123.
 //
 // Compact calls report about twice a second, and at the end of each node's compaction. If ctx ends, the
 // node whose turn it is gives up within compactLease.
 func (n *Node) Compact(ctx context.Context, report func(Compaction)) ([]Compaction, error) {
-	index, err := n.beginCompaction(ctx)
+	index, err := n.commitCompactionEntry(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -94,9 +94,9 @@ func (n *Node) Compact(ctx context.Context, report func(Compaction)) ([]Compacti
 	return all, nil
 }
 
-// beginCompaction lets the nodes delete the files of deleted messages. It returns the index of a log entry
+// commitCompactionEntry lets the nodes delete the files of deleted messages. It returns the index of a log entry
 // that is newer than the call, and so has nothing that was erased before it.
-func (n *Node) beginCompaction(ctx context.Context) (index uint64, err error) {
+func (n *Node) commitCompactionEntry(ctx context.Context) (index uint64, err error) {
 	err = n.retry(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 		defer cancel()

@@ -138,7 +138,7 @@ func crashDuringCompaction(t *testing.T, dir string) {
 	n := c.leader()
 	writeSecrets(t, n)
 	eraseCarl(t, n)
-	index, err := n.beginCompaction(t.Context())
+	index, err := n.commitCompactionEntry(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -299,7 +299,7 @@ func TestCompactDoesNotCopyEntriesFromItsWaitForABackup(t *testing.T) {
 		eventually(t, "Raft's applied index", func() bool { return n.raft.AppliedIndex() >= sent })
 		release()
 	})
-	index, err := n.beginCompaction(deadline(t, patience))
+	index, err := n.commitCompactionEntry(deadline(t, patience))
 	if err != nil {
 		t.Fatal(err)
 	}

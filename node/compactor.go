@@ -182,10 +182,14 @@ func (n *Node) catchUpTo(ctx context.Context, index uint64) error {
 	return nil
 }
 
-// prepareLogCut writes a checkpoint, and returns the oldest entry that the log must keep: the last applied one.
+// prepareLogCut writes a checkpoint, and returns the oldest entry that the log must keep: the last one that
+// was applied before the call.
 func (n *Node) prepareLogCut(ctx context.Context) (keep uint64, err error) {
 	keep = n.appliedByBoth()
-	// Give the others a moment to get this far, so that they need no snapshot. The cut is safe without them.
+	if err := n.padLog(ctx, keep); err != nil {
+		return 0, err
+	}
+	// Give the others a moment to get this far, so that they need no snapshot. After padLog, one is enough.
 	others, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	_, _ = n.Unapplied(others)

@@ -38,12 +38,14 @@ func (s *diskUsage) nearlyFull(before bool) bool {
 func (n *Node) housekeeping(ctx context.Context) {
 	logged := make(warningLog)
 	limit := n.cfg.LogBytes
+	var loopingSince time.Time
 	for ok := true; ok; ok = pause.For(ctx, time.Second) {
 		n.measureDisk()
 		_ = n.store.FlushCommitted() // an error makes the node exit anyway
 		n.store.ReleasePages()
 		n.fsm.ReleasePages()
 		n.checkReplaced()
+		loopingSince = n.checkSnapshotLoop(loopingSince)
 		n.logWarnings(logged, time.Now())
 		n.activity.tick(time.Now())
 		keep := n.store.EntriesWithin(limit)

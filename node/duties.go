@@ -223,7 +223,7 @@ type snapshotAlarm struct {
 	installs map[raft.ServerID][]time.Time
 }
 
-// An error is logged if a server needs installsAlarm snapshots within installsWithin.
+// There is a warning if a server needs installsAlarm snapshots within installsWithin.
 const (
 	installsAlarm  = 3
 	installsWithin = 10 * time.Minute
@@ -243,10 +243,21 @@ func (n *Node) onInstall(id raft.ServerID) {
 	recent = append(recent, now)
 	a.installs[id] = recent
 	n.metrics.install()
-	if len(recent) >= installsAlarm {
-		n.log.Error(n.nameOf(id)+" needs repeated snapshots: check its disk and network",
-			"snapshots", len(recent), "within", installsWithin)
+}
+
+// snapshotWarnings names the nodes to which this one has sent repeated snapshots.
+func (n *Node) snapshotWarnings() (all []warning) {
+	a := &n.snapshotAlarm
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, s := range n.servers() {
+		sent := a.installs[s.ID]
+		if len(sent) >= installsAlarm && time.Since(sent[len(sent)-installsAlarm]) <= installsWithin {
+			all = append(all, warning{nodeLags, fmt.Sprintf("it has sent repeated snapshots to %s in the last %.0f minutes: "+
+				"check the disk and network of that node", s.Address, installsWithin.Minutes())})
+		}
 	}
+	return all
 }
 
 // nameOf returns the node name of a server, or its server ID if it is not in the cluster.

@@ -60,7 +60,7 @@ func (n *Node) warnings() (all []warning) {
 			"the disk needs %v to store an entry, and each command waits for it while this node leads: "+
 				"use a faster disk, or find out what else uses this one", t.Round(time.Millisecond))})
 	}
-	return slices.Concat(all, n.fileWarnings(), n.oldCopies.warnings())
+	return slices.Concat(all, n.fileWarnings(), n.oldCopies.warnings(), n.snapshotWarnings())
 }
 
 // formatWarnings returns the warnings of the whole cluster, one on each line, the most urgent first.

@@ -227,10 +227,13 @@ func (t *Transport) InstallSnapshot(
 	if t.refused.Load() {
 		return errRefused
 	}
-	t.cfg.OnInstall(id)
 	req := *args
 	req.RPCHeader = t.extendHeader(args.RPCHeader, id)
-	return t.Transport.InstallSnapshot(id, target, &req, resp, data)
+	if err := t.Transport.InstallSnapshot(id, target, &req, resp, data); err != nil {
+		return err // attempts to reach a node that is down do not count as snapshots
+	}
+	t.cfg.OnInstall(id)
+	return nil
 }
 
 // TimeoutNow implements raft.Transport.

@@ -16,9 +16,9 @@ import (
 // gone if the log is monotonic, and has another term if not. The leader resends the snapshot for
 // ever, until the follower restarts (hashicorp/raft #697).
 //
-// This cannot happen in Parley. A leader keeps at least the last 10,240 entries, so more than that
-// would have to be uncommitted, but it has at most four in flight. A snapshot that ends beyond the
-// follower's whole log is no problem.
+// A snapshot that ends beyond the follower's whole log is no problem. A leader has at most 32 entries
+// in flight, and usually keeps the last 10,240. A compaction keeps far fewer, so it needs the
+// precautions in node/snapshotloop.go.
 func TestSnapshotAmongOldEntries(t *testing.T) {
 	t.Run("library", func(t *testing.T) {
 		memory := raft.NewInmemStore()
