@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"github.com/parley-chat/parley/node"
 )
 
 // Fault is something that happens to a cluster and is repaired after a while.
@@ -101,6 +103,12 @@ func depositions(rng *rand.Rand, within time.Duration, firstNumber int) (faults 
 	return faults
 }
 
+// compaction chooses a fault of the kind "compact" within a time.
+func compaction(rng *rand.Rand, within time.Duration, number int) Fault {
+	at := time.Duration(rng.Int64N(int64(within)))
+	return Fault{Number: number, Kind: "compact", Seed: rng.Uint64(), At: at, For: within - at}
+}
+
 // injector injects faults into a cluster.
 type injector struct {
 	c        *Cluster
@@ -153,6 +161,8 @@ func (s *injector) inject(f Fault) (repair func()) {
 		return s.stop(names[0])
 	case "transfer":
 		return s.transfer(s.c.leader())
+	case "compact":
+		return s.compact(names[0])
 	case "wipe":
 		return s.wipe(names[0])
 	case "damage":
@@ -348,6 +358,25 @@ func (s *injector) transfer(name string) (repair func()) {
 		}
 	}()
 	return func() { <-ended }
+}
+
+// compact has a node compact the cluster, until that is done or the fault ends. Other faults may make it fail.
+func (s *injector) compact(name string) (repair func()) {
+	n := s.c.node(name)
+	if n == nil {
+		return nil
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		outcomes, err := n.Compact(ctx, func(node.Compaction) {})
+		s.note("compaction through %s: %v, %v", name, outcomes, err)
+	}()
+	return func() {
+		cancel()
+		<-ended
+	}
 }
 
 // wipe kills a node and deletes its data. Then it joins again. Only one node at a time may be

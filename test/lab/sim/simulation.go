@@ -73,6 +73,9 @@ func New(seed uint64, dir, topology string) (*Simulation, error) {
 	if rng.IntN(4) == 0 {
 		s.faults = append(s.faults, Fault{Number: len(s.faults) + 1, Kind: kindMissedChange, Seed: rng.Uint64()})
 	}
+	if rng.IntN(3) == 0 { // drawn last, so that the seeds of regressions keep their other faults
+		s.faults = append(s.faults, compaction(rng, s.length, len(s.faults)+1))
+	}
 	return s, nil
 }
 
