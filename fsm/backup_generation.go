@@ -100,12 +100,24 @@ func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bo
 	st.keepOnlyKey(string(server.ID), index)
 	st.putTicketKey("") // invalidates all tickets; the first leader sets a new key
 	st.now = now.UnixNano()
+	st.endOutdatedUrgent(now)
 	st.generation = index
 	conf := raft.Configuration{Servers: []raft.Server{server}}
 	st.raftMeta = raftMeta{index: index, term: 1, confIndex: index, conf: string(raft.EncodeConfiguration(conf))}
 	st.resetNotifications() // the previous cluster has already notified about these messages
 	f.applied.advance(index)
 	return nil
+}
+
+// endOutdatedUrgent ends the urgent messages whose time has run out since the data was saved. The first leader
+// would continue them where they have stopped, and so wake people for an outage that may be weeks old.
+func (st *state) endOutdatedUrgent(now time.Time) {
+	for _, u := range slices.Clone(st.urgent) {
+		if now.Sub(u.Time) >= parley.UrgentFor {
+			st.endUrgent(u.ID, parley.Outcome{State: parley.UrgentUnconfirmed})
+		}
+	}
+	st.unannounced = nil // the new cluster has no watches yet
 }
 
 // keepOnlyKey treats all nodes but one as removed at the given index, because they may have been stolen.

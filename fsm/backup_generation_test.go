@@ -46,3 +46,17 @@ func TestBeginGeneration(t *testing.T) {
 		t.Error("a generation in the year 2324 was accepted")
 	}
 }
+
+func TestRestoreResumesOnlyRecentUrgentMessages(t *testing.T) {
+	s := newScript(t)
+	for _, line := range []string{"register ann v", "by ann urgent ann ann old", "time 20m", "by ann urgent ann ann recent"} {
+		s.line(line)
+	}
+	if err := s.f.BeginGeneration(raft.Server{ID: "new", Address: "n1"}, epoch.Add(40*time.Minute), false); err != nil {
+		t.Fatal(err)
+	}
+	s.line("restart")
+	if open := s.f.st.urgent; len(open) != 1 || open[0].Excerpt != "recent" {
+		t.Errorf("want only the recent message to be open: %s", s.notifications())
+	}
+}
