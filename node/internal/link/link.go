@@ -45,7 +45,7 @@ type Config struct {
 	// If it is nil, none are added.
 	ReadEntry  func(index uint64, e *raft.Log) error
 	MaxEntries int
-	OnInstall  func(raft.ServerID) // called after a snapshot was sent to a server
+	OnInstall  func(raft.ServerID) // called when the transfer of a snapshot to a server begins
 	OnRefusal  func()              // called when this server has refused its vote to a candidate
 	Clock      func() time.Time    // the wall clock of this node
 	// MayVote returns an error if a candidate whose log ends with last must not get a vote in the given

@@ -522,3 +522,22 @@ func TestOldCopyIsReported(t *testing.T) {
 		t.Errorf("reported %v", reports)
 	}
 }
+
+func TestSnapshotCountsOnceItsTransferHasBegun(t *testing.T) {
+	p := newPair(t, func(rpc raft.RPC) {
+		io.Copy(io.Discard, rpc.Reader)
+		rpc.Respond(nil, errors.New("the transfer broke off"))
+	})
+	var counted atomic.Int32
+	p.a.cfg.OnInstall = func(raft.ServerID) { counted.Add(1) }
+	for _, c := range []struct {
+		target raft.ServerAddress
+		want   int32
+	}{{"down", 0}, {"b", 1}} {
+		request := &raft.InstallSnapshotRequest{RPCHeader: head()}
+		err := p.a.InstallSnapshot("server-b", c.target, request, new(raft.InstallSnapshotResponse), strings.NewReader("state"))
+		if err == nil || counted.Load() != c.want {
+			t.Errorf("to %s: %d snapshots were counted, want %d; the error is %v", c.target, counted.Load(), c.want, err)
+		}
+	}
+}

@@ -229,11 +229,23 @@ func (t *Transport) InstallSnapshot(
 	}
 	req := *args
 	req.RPCHeader = t.extendHeader(args.RPCHeader, id)
-	if err := t.Transport.InstallSnapshot(id, target, &req, resp, data); err != nil {
-		return err // attempts to reach a node that is down do not count as snapshots
+	// A transfer that breaks off counts as a snapshot, but an attempt to reach a node that is down does not.
+	data = &firstReadHook{Reader: data, hook: func() { t.cfg.OnInstall(id) }}
+	return t.Transport.InstallSnapshot(id, target, &req, resp, data)
+}
+
+// firstReadHook is a reader that calls hook before its first read.
+type firstReadHook struct {
+	io.Reader
+	hook func() // nil once it has been called
+}
+
+func (r *firstReadHook) Read(p []byte) (int, error) {
+	if r.hook != nil {
+		r.hook()
+		r.hook = nil
 	}
-	t.cfg.OnInstall(id)
-	return nil
+	return r.Reader.Read(p)
 }
 
 // TimeoutNow implements raft.Transport.
