@@ -170,7 +170,7 @@ var (
 	refusedAddressAlreadyLinked = defineRefusal(184, parley.CodePermissionDenied, parley.ReasonAlreadyLinked,
 		"another user has this address: 'parley admin users' shows who")
 	refusedBadAddress = defineRefusal(185, parley.CodeBadRequest, parley.ReasonBadAddress,
-		fmt.Sprintf("this is no email address, such as ann@example.org, of at most %d bytes", parley.MaxAddress))
+		fmt.Sprintf("this is not an email address, such as ann@example.org, of at most %d bytes", parley.MaxAddress))
 	refusedNotLinked = defineRefusal(186, parley.CodeBadRequest, parley.ReasonNotLinked,
 		"the user has no SSO identity")
 )

@@ -161,7 +161,7 @@ func checkRoomChange(c *parley.RoomChange) reply {
 	return rep
 }
 
-// refuseOnCall says why somebody who is no member of a room cannot be on call.
+// refuseOnCall says why somebody who is not a member of a room cannot be on call.
 func (st *state) refuseOnCall(user string) reply {
 	if st.directory.get(user) == nil {
 		return refusedNoSuchOnCallUser

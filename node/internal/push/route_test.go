@@ -57,7 +57,7 @@ func (w *world) addPeers() (setFaults func(...fault)) {
 		return senders[peer].HandleCall(ctx, body)
 	}
 	w.lead()
-	time.Sleep(stepInterval / 2)
+	time.Sleep(stepInterval / 2) // so that the test acts between two steps of the leader
 	return func(each ...fault) {
 		faults.Clear()
 		for i, f := range each {

@@ -97,7 +97,7 @@ func TestFailingDeviceIsTriedBeforeThePageEscalates(t *testing.T) {
 				w.answerWith(status)
 				w.testPhone("Cy")
 				w.serveOther(func(resp http.ResponseWriter, r *http.Request) {
-					time.Sleep(2 * time.Second)
+					time.Sleep(2 * time.Second) // a slow answer, for which the escalation must wait
 					if recovers {
 						w.service.ServeHTTP(resp, r)
 					} else {

@@ -40,7 +40,7 @@ func checkProgress(t *testing.T, c *Cluster, rng *rand.Rand) {
 		in := injector{c: c}
 		defer in.inject(fault)()
 	}
-	time.Sleep(time.Duration(rng.Int64N(int64(2 * time.Second))))
+	time.Sleep(time.Duration(rng.Int64N(int64(2 * time.Second)))) // the second fault comes at a random virtual time
 
 	lost := c.names[rng.IntN(len(c.names))]
 	if leader := c.leader(); rng.IntN(3) > 0 && leader != "" {
