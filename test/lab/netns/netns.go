@@ -37,6 +37,9 @@ type Fault struct {
 	From, To string // hosts; "": all
 	// Loss is the percentage of frames that are dropped. 0 means all of them.
 	Loss int
+	// MTU, if not 0, restricts the fault to IP packets of more than this many bytes. The sender gets no
+	// ICMP message, so this is a path MTU black hole. It cannot be combined with Refuse.
+	MTU int
 	// Refuse makes the receiver reject frames instead of dropping them, as a firewall does: TCP
 	// with a reset, other protocols with "port unreachable".
 	Refuse bool
@@ -62,6 +65,9 @@ func (f Fault) String() string {
 		what = "refused"
 	case f.Loss > 0:
 		what = fmt.Sprintf("%d %% lost", f.Loss)
+	}
+	if f.MTU > 0 {
+		what += fmt.Sprintf(" above %d bytes", f.MTU)
 	}
 	all := func(host string) string {
 		if host == "" {
@@ -100,7 +106,8 @@ func (n *Net) build() error {
 		return wrapUnavailable(err)
 	}
 	for _, host := range n.names {
-		plan := fmt.Sprintf("link set lo up\naddr add %s/24 dev eth0\nlink set eth0 addrgenmode none up\n", n.Addr(host))
+		// With segmentation offload, the switch would see many TCP segments as one large frame.
+		plan := fmt.Sprintf("link set lo up\naddr add %s/24 dev eth0\nlink set eth0 addrgenmode none gso_max_segs 1 up\n", n.Addr(host))
 		if err := n.spaces[host].run(plan, "ip", "-batch", "-"); err != nil {
 			return err
 		}
@@ -144,6 +151,9 @@ func (n *Net) Set(faults ...Fault) error {
 		if f.Loss < 0 || f.Loss > 100 {
 			return fmt.Errorf("netns: %d %% loss: must be 0 to 100", f.Loss)
 		}
+		if f.MTU < 0 || f.MTU > 0 && f.Refuse {
+			return fmt.Errorf("netns: MTU %d: must not be negative, and must be 0 with Refuse", f.MTU)
+		}
 		if !f.Refuse {
 			fmt.Fprintf(&cuts, "%s drop\n", n.match(f))
 			continue
@@ -175,6 +185,9 @@ func (n *Net) match(f Fault) (m string) {
 	}
 	if f.To != "" {
 		m += "oifname " + f.To + " "
+	}
+	if f.MTU > 0 {
+		m += fmt.Sprintf("ip length > %d ", f.MTU)
 	}
 	if f.Loss > 0 && f.Loss < 100 {
 		m += fmt.Sprintf("numgen random mod 100 < %d ", f.Loss)

@@ -177,6 +177,27 @@ func TestLoss(t *testing.T) {
 	}
 }
 
+// A path with a small MTU loses large packets, but carries any amount of data in small ones.
+func TestMTU(t *testing.T) {
+	t.Parallel()
+	n := newNet(t, "a", "b")
+	ab := dial(t, n, "a", echo(t, n, "b"))
+	set(t, n, netns.Fault{From: "a", To: "b", MTU: 1500})
+	if err := answered(t, ab, strings.Repeat("x", 64<<10), patience); err != nil {
+		t.Errorf("packets that just fit: %v", err)
+	}
+	if lost, err := n.Dropped(); err != nil || lost > 0 {
+		t.Errorf("packets that just fit: %d frames lost, %v", lost, err)
+	}
+	set(t, n, netns.Fault{From: "a", To: "b", MTU: 1400})
+	if err := answered(t, ab, strings.Repeat("x", 1300), patience); err != nil {
+		t.Errorf("a small packet: %v", err)
+	}
+	if err := answered(t, ab, strings.Repeat("x", 1400), short); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("a large packet: %v", err)
+	}
+}
+
 // 64 KiB at 256 kbit/s take two seconds.
 func TestLimit(t *testing.T) {
 	t.Parallel()
@@ -219,7 +240,7 @@ func TestNetworksAreSeparate(t *testing.T) {
 
 func TestMistakes(t *testing.T) {
 	n := newNet(t, "a", "b")
-	for _, f := range []netns.Fault{{From: "x"}, {To: "x"}, {Loss: -1}, {Loss: 101}} {
+	for _, f := range []netns.Fault{{From: "x"}, {To: "x"}, {Loss: -1}, {Loss: 101}, {MTU: -1}, {MTU: 1400, Refuse: true}} {
 		if err := n.Set(f); err == nil {
 			t.Errorf("%v is set", f)
 		}
