@@ -24,7 +24,8 @@ type conn struct {
 	node    string
 	key     string // the ID of the key that the node has proved
 	kind    kind
-	inbound bool // the other node has dialed
+	inbound bool   // the other node has dialed
+	addr    string // the address that this node has dialed; "" if inbound
 
 	midMessage bool      // on an inbound Raft connection: part of a message has arrived
 	deadline   time.Time // on an outbound Raft connection: the last one set by SetDeadline
@@ -100,6 +101,9 @@ func (c *conn) SetDeadline(t time.Time) error {
 
 func (c *conn) checkEnd(err error) {
 	if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
+		if c.addr != "" && c.kind != kindFiles {
+			c.n.suspectPath(c.addr)
+		}
 		return
 	}
 	if !c.closing.Swap(true) && c.kind != kindFiles { // file connections are routinely closed when idle
@@ -151,6 +155,9 @@ const farFactor = 3
 // errSlowHandshake means that an address has accepted the connection, but TLS and the preface took too long.
 var errSlowHandshake = fmt.Errorf("no handshake in time: %w", context.DeadlineExceeded)
 
+// errSegmentSizeChanged ends an attempt to connect that would only run into its timeout; see mtu.go.
+var errSegmentSizeChanged = errors.New("the path needs another segment size")
+
 // dialAs is like dial, but the caller says whether the node gets the time of a far one.
 func (n *Network) dialAs(ctx context.Context, name string, k kind, far bool) (*conn, error) {
 	if _, ok := n.trusted().ByName(name); !ok {
@@ -185,7 +192,7 @@ func (n *Network) dialAddr(ctx context.Context, name, addr string, k kind, timeo
 	if err != nil {
 		return nil, fmt.Errorf("%s at %s: %w", name, addr, err)
 	}
-	c := &conn{Conn: t, raw: raw, n: n, node: name, key: remoteKey(t), kind: k}
+	c := &conn{Conn: t, raw: raw, n: n, node: name, key: remoteKey(t), kind: k, addr: addr}
 	if !n.track(c) {
 		raw.Close()
 		return nil, net.ErrClosed
@@ -199,8 +206,26 @@ func (n *Network) dialAddr(ctx context.Context, name, addr string, k kind, timeo
 func (n *Network) connect(
 	ctx context.Context, addr string, timeout time.Duration, greet func(*tls.Conn) error,
 ) (*tls.Conn, *socket, error) {
+	path := n.paths.get(addr)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(path.current, func() { cancel(errSegmentSizeChanged) })()
+	t, raw, err := n.connectWithSegments(ctx, addr, path.segmentSize, timeout, greet)
+	if errors.Is(err, errSlowHandshake) {
+		n.suspectPath(addr)
+	}
+	return t, raw, err
+}
+
+// connectWithSegments is connect with a given maximum segment size, which is 0 for the default.
+func (n *Network) connectWithSegments(
+	ctx context.Context, addr string, segmentSize int, timeout time.Duration, greet func(*tls.Conn) error,
+) (*tls.Conn, *socket, error) {
 	begun := time.Now()
 	d := net.Dialer{Timeout: timeout, KeepAliveConfig: keepAlive()}
+	if segmentSize > 0 {
+		d.Control = func(_, _ string, raw syscall.RawConn) error { return limitSegments(raw, segmentSize) }
+	}
 	tcp, err := d.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil, nil, err
@@ -208,7 +233,7 @@ func (n *Network) connect(
 	timeout = min(timeout+4*time.Since(begun), n.cfg.HandshakeTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errSlowHandshake)
 	defer cancel()
-	raw := &socket{Conn: tcp}
+	raw := &socket{Conn: tcp, segmentSize: segmentSize}
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
 	t := tls.Client(raw, n.tls)
 	if err = failFast(tcp); err == nil {

@@ -46,6 +46,8 @@ var fileBuffers = sync.Pool{New: func() any { return new([fileBufferSize]byte) }
 // of 16 KiB, thousands for a large file. So file connections buffer the direction that carries calls.
 type socket struct {
 	net.Conn
+	segmentSize int // the maximum that was set when it was dialed; 0 for the default
+
 	in  *bufio.Reader // can be nil
 	out *bufio.Writer // can be nil
 

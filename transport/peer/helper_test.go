@@ -233,21 +233,27 @@ func (p *proxy) run() {
 		if err != nil {
 			return
 		}
-		p.mu.Lock()
-		delay := p.delay
-		p.mu.Unlock()
-		time.Sleep(delay)
-		out, err := net.Dial("tcp", p.target)
-		if err != nil {
-			in.Close()
-			continue
-		}
-		p.mu.Lock()
-		p.open = append(p.open, in, out)
-		p.mu.Unlock()
-		p.wg.Go(func() { p.copy(out, in) })
-		p.wg.Go(func() { p.copy(in, out) })
+		p.wg.Go(func() { p.connect(in) })
 	}
+}
+
+// connect joins an accepted connection with a new one to the target.
+func (p *proxy) connect(in net.Conn) {
+	p.mu.Lock()
+	delay := p.delay
+	p.open = append(p.open, in)
+	p.mu.Unlock()
+	time.Sleep(delay)
+	out, err := net.Dial("tcp", p.target)
+	if err != nil {
+		in.Close()
+		return
+	}
+	p.mu.Lock()
+	p.open = append(p.open, out)
+	p.mu.Unlock()
+	p.wg.Go(func() { p.copy(out, in) })
+	p.copy(in, out)
 }
 
 func (p *proxy) copy(dst, src net.Conn) {

@@ -130,6 +130,7 @@ type Network struct {
 	guesses  guessLimiter
 	ln       net.Listener
 	addrs    addrBook
+	paths    paths
 	crashes  *crashDetector
 	stream   *stream
 	raft     *raft.NetworkTransport

@@ -1,7 +1,9 @@
 package peer
 
 import (
+	"errors"
 	"net"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -22,12 +24,18 @@ func failFast(c net.Conn) error {
 	if err != nil {
 		return err
 	}
-	var serr error
-	err = sc.Control(func(fd uintptr) {
-		serr = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(unackedLimit/time.Millisecond))
-	})
-	if err != nil {
-		return err
-	}
-	return serr
+	return setTCPOption(sc, unix.TCP_USER_TIMEOUT, int(unackedLimit/time.Millisecond))
+}
+
+const canLimitSegments = true
+
+// limitSegments sets the maximum segment size of a socket that is about to connect.
+func limitSegments(raw syscall.RawConn, size int) error {
+	return setTCPOption(raw, unix.TCP_MAXSEG, size)
+}
+
+func setTCPOption(raw syscall.RawConn, option, value int) error {
+	var failed error
+	err := raw.Control(func(fd uintptr) { failed = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, option, value) })
+	return errors.Join(err, failed)
 }

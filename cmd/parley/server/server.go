@@ -238,7 +238,7 @@ func (v *server) nodeConfig() node.Config {
 	cfg.JoinSecret = v.settings.JoinSecret
 	cfg.JoinSettings = map[string]string{settingDomain: v.settings.Domain, settingACME: v.settings.ACME}
 	cfg.Network = network{v.peers}
-	cfg.Warnings = v.certificateWarnings
+	cfg.Warnings = func() []string { return slices.Concat(v.certificateWarnings(), v.peers.Warnings()) }
 	cfg.Public = slices.ContainsFunc([]string{v.settings.ClientListen, v.settings.IRCListen, v.settings.IRCTLSListen}, isPublic)
 	cfg.StartClosed = !v.settings.Open
 	cfg.WebURL = v.webClientURL()
