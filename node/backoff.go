@@ -36,8 +36,9 @@ func (n *Node) updateElectionBackoff() time.Duration {
 	}
 	b.term = term
 
-	// A leader that has lost its place may be the sick node, so the others get the time for one election.
-	if headStart := n.roundTimeout(); n.raft.State() != raft.Leader && time.Since(b.led) < headStart {
+	// A sick node leaves the others the time for one election. So does a leader that has lost its place,
+	// because it may be sick without knowing it yet.
+	if headStart := n.roundTimeout(); n.raft.State() != raft.Leader && (n.isSick() || time.Since(b.led) < headStart) {
 		return max(b.delay, headStart)
 	}
 	return b.delay

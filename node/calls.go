@@ -34,7 +34,8 @@ const (
 	callPush       = "push"        // see push.Sender.HandleCall; from the leader
 	callReadIndex  = "readindex"   // termReport → read index; leader only
 	callCommitted  = "committed"   // term and index of a commitNotice → nothing; from the leader
-	callPing       = "ping"        // nothing → termReport
+	callTerm       = "term"        // nothing → termReport
+	callPing       = "ping"        // nothing → health.Report
 	callSilence    = "silence"     // the leader's name → silenceReport; between followers
 )
 
@@ -53,12 +54,12 @@ type identity struct {
 
 	Uptime time.Duration `json:"uptime"`
 
-	Flush time.Duration `json:"flush"` // the fsync latency to expect if it leads; 0 if unknown
+	Flush time.Duration `json:"flush"` // the average latency of its fsyncs; 0 if unknown
 
 	MissingFiles files.Amount `json:"missing_files,omitzero"` // attachments that it has yet to copy
 
-	RoundTrips map[string]time.Duration `json:"round_trips,omitempty"` // to the other nodes, by name
-	Laggards   []string                 `json:"laggards,omitempty"`    // if it leads: the nodes that have lagged for long
+	RoundTrips  map[string]time.Duration `json:"round_trips,omitempty"` // to the other nodes, by name
+	Unreachable []string                 `json:"unreachable,omitempty"` // the nodes that have not answered it for some seconds
 
 	MayVote  bool `json:"may_vote,omitempty"`  // its voteGuard has finished the check at startup
 	Draining bool `json:"draining,omitempty"`  // it is about to stop, and should not become the leader
@@ -78,8 +79,10 @@ func (n *Node) HandleCall(ctx context.Context, from, method string, body []byte)
 		return n.handleReadIndex(ctx, body)
 	case callCommitted:
 		return nil, n.noticesIn.handle(from, body)
-	case callPing:
+	case callTerm:
 		return n.reportTerm(), nil
+	case callPing:
+		return json.Marshal(n.health.Report())
 	case callSilence:
 		return n.handleSilence(ctx, string(body))
 	case callApplied:
@@ -128,7 +131,7 @@ func (n *Node) identity() identity {
 		Last:         n.raft.LastIndex(),
 		Commit:       n.raft.CommitIndex(),
 		Uptime:       time.Since(n.started),
-		Flush:        n.flushes.expected(time.Now()),
+		Flush:        n.flushes.get(),
 		MayVote:      n.voteGuard.isOpen(),
 		Draining:     n.draining.Load(),
 		DiskFull:     n.diskFull.Load(),
@@ -136,10 +139,12 @@ func (n *Node) identity() identity {
 		Warnings:     n.warnings(),
 		MissingFiles: n.files.Health().Lacking,
 		RoundTrips:   n.roundTrips.all(),
+		Unreachable:  n.health.Report().Unreachable,
 	}
 	id.Term = n.raft.CurrentTerm()
 	id.Applied = n.fsm.Applied()
 	id.Reachable = true
+	id.Sick = sicknesses[n.health.Verdict().Sick].reason
 	id.ReachesLeader = n.reachesLeader()
 	id.Version = n.fsm.Version()
 	id.LastEntry = n.store.EntryID(id.Last)
@@ -156,7 +161,6 @@ func (n *Node) identity() identity {
 	switch n.raft.State() {
 	case raft.Leader:
 		id.Role = parley.RoleLeader
-		id.Laggards = n.lags.laggards()
 		if id.Committed.Term == n.raft.CurrentTerm() { // the leader's uncommitted entries have not been acknowledged
 			id.LastEntry = id.Committed
 		}

@@ -78,7 +78,6 @@ func (c *cluster) start(name string, tune ...func(*Config)) *Node {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	n.flushes.recordTransfer(time.Now().Add(time.Hour)) // otherwise one stall of a busy disk would change the leader
 	c.nodes[name] = n
 	c.f.setNode(name, n)
 	return n
@@ -94,7 +93,7 @@ func (c *cluster) startAlone(name string) *Node {
 // forgetStalls resets the nodes' flush statistics, so that a busy machine causes no slow-disk warnings.
 func (c *cluster) forgetStalls(names ...string) {
 	for _, name := range names {
-		c.nodes[name].flushes.set(0, 0)
+		c.nodes[name].flushes.setAverage(0)
 	}
 }
 

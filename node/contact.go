@@ -1,23 +1,17 @@
 package node
 
 import (
-	"context"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/parley-chat/parley/internal/pause"
 	"github.com/parley-chat/parley/node/internal/store"
 )
 
-const (
-	// confirmEvery is how long a cluster may be without entries before a node asks the leader whether it
-	// is still up to date. In a busy cluster, the timestamps of the entries say that.
-	confirmEvery = 10 * time.Second
-	// storeContactEvery is how often an idle node stores the answer. After a crash, the time that it
-	// states for its data can be too early by that much.
-	storeContactEvery = 5 * time.Minute
-)
+// storeContactEvery is how often an idle node stores the time of its last successful probe. After a crash,
+// the time that it states for its data can be too early by that much. In a busy cluster, the timestamps of
+// the entries say it.
+const storeContactEvery = 5 * time.Minute
 
 // contact is this node's [store.Contact]. In memory, it may be newer than on disk.
 type contact struct {
@@ -43,20 +37,13 @@ func (n *Node) upToDate() time.Time {
 	return time.Unix(max(n.contact.upToDate.Load(), n.fsm.Now().Unix()), 0)
 }
 
-// trackContact keeps upToDate current while the cluster is idle. It stores the time seldom while there
-// is a leader, and once more when the leader is lost or the node stops. If the cluster's clocks are set
-// back, so is the time.
-func (n *Node) trackContact(ctx context.Context) {
-	defer n.storeContact(0)
-	for pause.For(ctx, time.Second) {
-		now := n.Now() // before the read index, which covers everything up to its own start
-		switch {
-		case n.leader.Load().ID == "":
-			n.storeContact(0)
-		case now.Sub(n.upToDate()).Abs() >= confirmEvery && n.confirmUpToDate(ctx) == nil:
-			n.contact.upToDate.Store(now.Unix())
-			n.storeContact(storeContactEvery)
-		}
+// storeContactIfDue stores the time of the last contact seldom while there is a leader, and once more when
+// the leader is lost. If the cluster's clocks are set back, so is the time.
+func (n *Node) storeContactIfDue() {
+	if n.leader.Load().ID == "" {
+		n.storeContact(0)
+	} else {
+		n.storeContact(storeContactEvery)
 	}
 }
 

@@ -35,12 +35,13 @@ func (n *Node) watchLeader(ctx context.Context) {
 	}
 }
 
-// onCrash makes this node a candidate, when its turn comes, if the crashed node was its leader.
+// onCrash makes this node a candidate, when its turn comes, if the crashed node was its leader. A sick node
+// leaves that to the others, because a lossy link can look like a crash.
 func (n *Node) onCrash(ctx context.Context, name string) {
 	addr, leader := n.raft.LeaderWithID()
 	term := n.raft.CurrentTerm()
 	rivals, ok := n.rivals(leader)
-	if !ok || string(addr) != name || n.raft.State() != raft.Follower {
+	if !ok || string(addr) != name || n.raft.State() != raft.Follower || n.isSick() {
 		return
 	}
 	rank := n.electionRank(rivals, n.lastIndexes(ctx, serverNames(rivals)))
@@ -66,8 +67,8 @@ func (n *Node) rivals(leader raft.ServerID) (rivals []raft.Server, ok bool) {
 }
 
 // electionRank returns this node's place, from 0, in the order in which it and its rivals should campaign.
-// The longest log comes first, because no node votes for a log shorter than its own. Ties go by the order of
-// Raft's configuration.
+// Sick nodes come last. Otherwise the longest log comes first, because no node votes for a log shorter than
+// its own. Ties go by the order of Raft's configuration.
 //
 // last has the last log indexes by node name. A missing one counts as equal to this node's, unless there is no
 // connection to that rival. Then it is probably down, and nobody should wait for its turn.
@@ -82,7 +83,11 @@ func (n *Node) electionRank(rivals []raft.Server, last map[string]uint64) (rank 
 			}
 			theirs = mine
 		}
-		if theirs > mine || theirs == mine && slices.Index(order, name) < slices.Index(order, n.cfg.Name) {
+		ahead := theirs > mine || theirs == mine && slices.Index(order, name) < slices.Index(order, n.cfg.Name)
+		if aside := n.health.StandsAside(n.cfg.Name); aside != n.health.StandsAside(name) {
+			ahead = aside
+		}
+		if ahead {
 			rank++
 		}
 	}

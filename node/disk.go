@@ -36,6 +36,7 @@ func (s *diskUsage) nearlyFull(before bool) bool {
 // warnings, and compacts the log to LogBytes. A follower that lags by more than that gets a snapshot.
 // The log can exceed the limit briefly, because only checkpointed entries can be deleted.
 func (n *Node) housekeeping(ctx context.Context) {
+	defer n.storeContact(0)
 	logged := make(warningLog)
 	limit := n.cfg.LogBytes
 	var loopingSince time.Time
@@ -44,6 +45,7 @@ func (n *Node) housekeeping(ctx context.Context) {
 		_ = n.store.FlushCommitted() // an error makes the node exit anyway
 		n.store.ReleasePages()
 		n.fsm.ReleasePages()
+		n.storeContactIfDue()
 		n.checkReplaced()
 		loopingSince = n.checkSnapshotLoop(loopingSince)
 		n.logWarnings(logged, time.Now())

@@ -27,14 +27,12 @@ func (n *Node) runDuties(ctx context.Context) {
 			d = nil
 			n.announce(ctx, l)
 		case d == nil:
-			n.lags.reset()
 			d = &duties{
 				n: n, caughtUp: make(map[raft.ServerID]int), keys: make(storedKeys), diskFull: n.fsm.Limits().DiskFull,
 			}
 			fallthrough
 		default:
 			d.run(ctx)
-			n.transferIfDiskSlow(ctx)
 		}
 		select {
 		case <-ticker.C:
@@ -156,14 +154,12 @@ func (d *duties) pruneNodeTable(ctx context.Context) error {
 			return err
 		}
 		d.n.metrics.behind.DeleteLabelValues(m.ID)
-		d.n.lags.forget(m.ID)
 	}
 	return nil
 }
 
 // poll asks all nodes for their progress, and promotes the learners that have caught up. If all
 // nodes have been running a newer binary for the given time, it upgrades the version of the state.
-// It also logs a warning if a follower stays behind.
 func (d *duties) poll(ctx context.Context, running time.Duration) {
 	n := d.n
 	servers := n.servers()
@@ -176,12 +172,10 @@ func (d *duties) poll(ctx context.Context, running time.Duration) {
 		}
 		if !ok || id.Server != string(s.ID) {
 			delete(d.caughtUp, s.ID)
-			if !n.connected(string(s.Address)) { // one that is only slow to answer may well lag
-				n.lags.forget(string(s.Address))
-			}
 			continue
 		}
-		d.checkLag(id)
+		last := n.raft.LastIndex()
+		n.metrics.lag(id.ID, last-min(id.Last, last))
 		if s.Suffrage == raft.Voter || id.Applied < d.catchUpIndex || d.catchUpIndex == 0 {
 			delete(d.caughtUp, s.ID)
 			continue
@@ -203,18 +197,6 @@ func (d *duties) poll(ctx context.Context, running time.Duration) {
 	d.checkDisks(servers, identities)
 	d.catchUpIndex = n.raft.CommitIndex()   // a learner's applied index can reach this, as for a read index
 	_ = n.upgrade(ctx, identities, running) // errors are normal during a rolling upgrade
-}
-
-// checkLag records how far a follower is behind, and logs a warning when it begins to lag.
-func (d *duties) checkLag(id identity) {
-	n := d.n
-	last := n.raft.LastIndex()
-	behind := last - min(id.Last, last)
-	n.metrics.lag(id.ID, behind)
-	if n.lags.observe(id.ID, id.Last, n.raft.CommitIndex(), time.Now()) {
-		n.log.Warn(fmt.Sprintf("%s has not caught up for %v: if 'parley status' shows no progress, "+
-			"check its disk and network, or restart it", id.ID, lagTime), "entries", behind)
-	}
 }
 
 // snapshotAlarm records when snapshots were sent to each server, to detect one that keeps needing them.

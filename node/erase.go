@@ -22,7 +22,7 @@ func (n *Node) Erase(ctx context.Context, user string, from parley.MessageID) (e
 
 // retry calls f until it succeeds or fails for good, but for no longer than an election may take.
 func (n *Node) retry(ctx context.Context, f func() error) error {
-	election, cancel := context.WithTimeout(ctx, leaderlessStep)
+	election, cancel := context.WithTimeout(ctx, leaveStep)
 	defer cancel()
 	for {
 		err := f()

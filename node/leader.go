@@ -41,30 +41,45 @@ func (l *leadership) whileCurrent(ctx context.Context) (context.Context, context
 	}
 }
 
-// Leadership returns the current leader, and a channel that is closed when that changes. It names
-// another node as the leader only once that node's client address is known. A follower redirects
-// clients to that address in transport/framed/redirect.go.
+// Leadership returns the current leader and whether clients should leave this node, and a channel that is
+// closed when that changes. It names another node as the leader only once that node's client address is
+// known. A follower redirects clients to that address in transport/framed/redirect.go.
 func (n *Node) Leadership() (parley.Leader, <-chan struct{}) {
-	l := n.leader.Load()
-	if !l.Self && l.Client == "" {
-		return parley.Leader{Missing: l.Missing}, l.changed()
-	}
-	return l.Leader, l.changed()
+	view := n.clientView.Load()
+	return view.Leader, view.changed()
 }
 
-// leaderlessStep is the granularity in which clients are told how long there has been no leader.
-// At each step, they look for a leader at other nodes. A normal election takes less than a second.
-const leaderlessStep = 5 * time.Second
+// refreshClientView updates the result of Leadership. It is separate from n.leader, so that this node's
+// sickness interrupts nothing that only depends on who leads. n.leaderMu must be held.
+func (n *Node) refreshClientView() {
+	l := n.leader.Load()
+	next := l.Leader
+	if !next.Self && next.Client == "" {
+		next.ID = ""
+	}
+	if verdict := n.health.Verdict(); verdict.Sick != "" {
+		next.Sick = time.Since(verdict.Since).Truncate(leaveStep) + leaveStep
+	}
+	if now := n.clientView.Load(); now.Leader != next || now.server != l.server {
+		n.clientView.Store(newLeadership(next, l.server, l.since))
+		now.retire()
+	}
+}
+
+// leaveStep is the granularity in which clients are told how long this node has had no leader, or has been
+// sick. At each step, they look for a better node. A normal election takes less than a second.
+const leaveStep = 5 * time.Second
 
 // tick is the polling interval for conditions that Raft does not signal.
 const tick = 200 * time.Millisecond
 
-// trackLeader keeps n.leader and Raft's timeouts up to date, and has the reporter log changes in the cluster.
+// trackLeader keeps n.leader, the verdict on this node's health, and Raft's timeouts up to date. It also has
+// the reporter log changes in the cluster.
 func (n *Node) trackLeader(ctx context.Context) {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	var lost raft.ServerAddress
-	report := reporter{n: n}
+	report, keeper := reporter{n: n}, healthKeeper{n: n}
 	for {
 		n.startPings(ctx)
 		n.adaptToDistance()
@@ -74,6 +89,7 @@ func (n *Node) trackLeader(ctx context.Context) {
 		case <-ticker.C:
 			lost = n.forgetLeader(lost)
 			report.poll(time.Now())
+			keeper.update(ctx)
 		case <-ctx.Done():
 			return
 		}
@@ -114,6 +130,7 @@ func campaignNow() *raft.TimeoutNowRequest {
 func (n *Node) refreshLeader() {
 	n.leaderMu.Lock()
 	defer n.leaderMu.Unlock()
+	defer n.refreshClientView()
 	addr, server := n.raft.LeaderWithID()
 	next := parley.Leader{ID: string(addr)}
 	if server == n.server {
@@ -132,7 +149,7 @@ func (n *Node) refreshLeader() {
 	switch {
 	case next.ID == "" && now.ID == "":
 		since = now.since
-		next.Missing = time.Since(since).Truncate(leaderlessStep)
+		next.Missing = time.Since(since).Truncate(leaveStep)
 	case next.ID == "" && !now.Self:
 		since = n.raft.LastContact() // the leader was lost then, although Raft notices only after a timeout
 	}

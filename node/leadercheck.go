@@ -64,7 +64,7 @@ func (n *Node) confirmLeader(ctx context.Context, term uint64, reader termReport
 // askTerm asks a server for its term until it answers. It returns nil if ctx ends first.
 func (n *Node) askTerm(ctx context.Context, s raft.Server) termReport {
 	for {
-		report, err := n.cfg.Network.Peer(string(s.Address)).Call(ctx, callPing, nil)
+		report, err := n.cfg.Network.Peer(string(s.Address)).Call(ctx, callTerm, nil)
 		if err == nil {
 			return report
 		}

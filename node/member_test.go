@@ -262,7 +262,7 @@ func TestStatusWarns(t *testing.T) {
 		}
 	})
 	leader := c.leader()
-	c.nodes["n2"].flushes.observe(time.Hour)
+	c.nodes["n2"].flushes.setAverage(time.Hour)
 	check := func(nodes []string, want ...string) {
 		t.Helper()
 		c.forgetStalls(c.others("n2")...)

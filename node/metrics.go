@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/parley-chat/parley/node/internal/health"
 )
 
 // metrics holds the node's Prometheus metrics.
@@ -92,6 +94,20 @@ func (m *metrics) registerNode(n *Node) {
 	m.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "parley_node_clock_difference_seconds", Help: "How much the clock of this node is ahead of the cluster's time.",
 	}, func() float64 { return n.clockDifference().Seconds() }))
+	m.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "parley_node_probe_seconds", Help: "Mean delay of the reads with which this node probes its own health.",
+	}, func() float64 { return n.health.Report().Delays.Mean.Seconds() }))
+	for _, cause := range health.Causes {
+		m.reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "parley_node_sick", Help: "1 if this node serves much worse than the others for this cause, and steps aside.",
+			ConstLabels: prometheus.Labels{"cause": string(cause)},
+		}, func() float64 {
+			if n.health.Verdict().Sick == cause {
+				return 1
+			}
+			return 0
+		}))
+	}
 	gauge("watches", "Open watches.", n.hub.Watching)
 	gauge("lists_waiting", "Queries for lists of users or rooms that wait for processor time.",
 		func() uint64 { return uint64(n.lists.Waiting()) })

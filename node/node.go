@@ -9,14 +9,14 @@
 //	noticeReceiver      passes that on to a follower's Raft (commitnotice.go)
 //	readRounds          finds the read index for linearizable queries (read.go)
 //	hub                 delivers new messages to watches (package watch)
-//	trackLeader         keeps track of who leads (leader.go)
+//	trackLeader         keeps track of who leads, and of who should (leader.go)
 //	runDuties           does the leader's periodic work: quotas, learners, retention (duties.go)
 //	sendNotifications   sends push notifications from the leader (notifications.go, package push)
 //	boot                forms or joins a cluster, and then exits (boot.go; the other side is in admit.go)
 //	watchLeader         starts an election when the leader has crashed or is silent (crash.go, silence.go)
-//	pingNode            measures the round trip to one other node, for the timeouts (roundtrip.go, timeouts.go)
-//	housekeeping        trims the log, and monitors disk space (disk.go)
-//	trackContact        records when this node was last up to date, for stale reads (contact.go, stale.go)
+//	pingNode            measures the round trip to one other node, and learns its health (roundtrip.go, timeouts.go)
+//	runProbes           times reads, to find out whether this node is sick (health.go, package health)
+//	housekeeping        trims the log, monitors disk space, and stores the last contact (disk.go, contact.go)
 //	reconcileFiles      deletes unused attachments, and copies missing ones (files.go)
 //	compactJob          rewrites the data directory while 'parley admin compact' runs (compactor.go)
 //	askPeers            compares logs with the other nodes at startup, and then exits (oldcopy.go)
@@ -42,6 +42,7 @@ import (
 	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/internal/pause"
 	"github.com/parley-chat/parley/node/files"
+	"github.com/parley-chat/parley/node/internal/health"
 	"github.com/parley-chat/parley/node/internal/link"
 	"github.com/parley-chat/parley/node/internal/push"
 	"github.com/parley-chat/parley/node/internal/store"
@@ -84,8 +85,9 @@ type Node struct {
 	followerReads *readRounds      // asks the leader for read indexes while this node is a follower
 
 	leader        atomic.Pointer[leadership]
-	leaderMu      sync.Mutex // serializes the updates of leader
-	lastLeader    string     // the name of the latest known leader, also while there is none; guarded by leaderMu
+	clientView    atomic.Pointer[leadership] // what the gateways are told; see Leadership
+	leaderMu      sync.Mutex                 // serializes the updates of leader and clientView
+	lastLeader    string                     // the name of the latest known leader, also while there is none; guarded by leaderMu
 	activity      activity
 	snapshotAlarm snapshotAlarm
 	voteGuard     voteGuard
@@ -101,7 +103,7 @@ type Node struct {
 	flushes    flushStats // the latency of log flushes
 	roundTrips roundTrips
 	backoff    electionBackoff
-	lags       lagTracker
+	health     *health.Monitor
 
 	relay atomic.Pointer[string] // the name of the peer that relays the commands of webhooks, or nil
 
@@ -157,6 +159,8 @@ func newNode(cfg Config) *Node {
 	// Overviews are not throttled when many wait: after a failover, thousands of clients each need one.
 	n.overviews = fair.NewCPULimiter(runtime.GOMAXPROCS(0)/2, math.MaxInt)
 	n.leader.Store(newLeadership(parley.Leader{}, "", n.started))
+	n.clientView.Store(newLeadership(parley.Leader{}, "", n.started))
+	n.health = health.NewMonitor(cfg.Name, n.slowProbe())
 	return n
 }
 
@@ -190,7 +194,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		return err
 	}
 	n.store, err = n.dir.OpenStore(store.Config{
-		Timeout: diskTimeout, Fatal: n.fatal, StageBytes: n.cfg.LogStageBytes, OnFlush: n.observeFlush,
+		Timeout: diskTimeout, Fatal: n.fatal, StageBytes: n.cfg.LogStageBytes, OnFlush: n.timeFlush,
 	})
 	if err != nil {
 		return err
@@ -343,7 +347,7 @@ func (n *Node) start() {
 	n.background(func() { n.push.ProbeDetours(ctx) })
 	n.background(func() { n.watchLeader(ctx) })
 	n.background(func() { n.housekeeping(ctx) })
-	n.background(func() { n.trackContact(ctx) })
+	n.background(func() { n.runProbes(ctx) })
 	n.background(func() { n.reconcileFiles(ctx) })
 	n.background(func() { n.trackRelay(ctx) })
 	n.background(func() { n.askPeers(ctx) })

@@ -81,7 +81,7 @@ func adviseLeader(voters []string, identities map[string]identity) string {
 	best, lowest := leader, current
 	for _, name := range sorted(voters) {
 		id := identities[name]
-		if id.Draining || id.DiskFull || id.Flush > slowFlush || lags(id, identities) {
+		if id.Draining || id.DiskFull || id.Sick != "" || id.Flush > slowFlush || lags(id, identities) {
 			continue
 		}
 		if cost, ok := leaderCost(name, voters, identities); ok && cost < lowest {

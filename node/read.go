@@ -17,17 +17,7 @@ import (
 // before the call, which makes a following read linearizable. forward lets a follower ask the leader
 // for the read index. Without it, a follower returns an error.
 func (n *Node) waitReadIndex(ctx context.Context, forward bool) error {
-	if n.stopping.Load() {
-		return errStopping
-	}
-	from := n.leaderReads
-	if l := n.leader.Load(); !l.Self {
-		if !forward || l.ID == "" {
-			return noQuorum(n.notLeader())
-		}
-		from = n.followerReads
-	}
-	index, err := from.get(ctx)
+	index, err := n.readIndex(ctx, forward)
 	if err == nil {
 		err = n.waitApplied(ctx, index)
 	}
@@ -40,6 +30,19 @@ func (n *Node) waitReadIndex(ctx context.Context, forward bool) error {
 		return parley.Errorf(parley.CodeNoQuorum, "the read was not confirmed within the deadline")
 	}
 	return err
+}
+
+// readIndex returns the log index that the state must reach for a linearizable read. forward is as for waitReadIndex.
+func (n *Node) readIndex(ctx context.Context, forward bool) (uint64, error) {
+	switch l := n.leader.Load(); {
+	case n.stopping.Load():
+		return 0, errStopping
+	case l.Self:
+		return n.leaderReads.get(ctx)
+	case !forward || l.ID == "":
+		return 0, noQuorum(n.notLeader())
+	}
+	return n.followerReads.get(ctx)
 }
 
 // waitApplied waits until the state has applied the entry at index. It gives up if this node is
@@ -137,6 +140,9 @@ func (r *readRounds) run() {
 // That is Raft's commit index, once this leader has applied an entry of its own in this term. Before
 // that, the commit index may lag behind what earlier leaders have acknowledged. It may also point at
 // the no-op that begins the term, which the state machine never sees.
+//
+// Entries that are not on the leader's disk yet do not count, because no node applies them (docs/adr/0016).
+// So reads never wait for that disk, and the probes of followers show when only the leader is slow.
 func (n *Node) leaderReadIndex(ctx context.Context, reader termReport) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.roundTimeout())
 	defer cancel()
@@ -150,7 +156,7 @@ func (n *Node) leaderReadIndex(ctx context.Context, reader termReport) (uint64, 
 	if n.proposer.committedInTerm.Load() != term {
 		return 0, n.notLeader()
 	}
-	index := n.raft.CommitIndex()
+	index := n.store.Durable(n.raft.CommitIndex())
 	if err := n.confirmLeader(ctx, term, reader); err != nil {
 		return 0, err
 	}

@@ -196,7 +196,7 @@ type warningTimes struct{ logged, seen time.Time }
 func (n *Node) logWarnings(m warningLog, now time.Time) {
 	texts := make(map[urgency][]string)
 	for _, w := range n.warnings() {
-		if w.Urgency == oldCopy { // onOldCopy has already logged it
+		if w.Urgency == oldCopy || w.Urgency == nodeSick { // these are logged at the moment when they happen
 			continue
 		}
 		texts[w.Urgency] = append(texts[w.Urgency], w.Text)

@@ -1,7 +1,9 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -10,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/parley-chat/parley/internal/pause"
+	"github.com/parley-chat/parley/node/internal/health"
 )
 
 const (
@@ -139,25 +142,48 @@ func (n *Node) startPings(ctx context.Context) {
 	}
 }
 
-// pingNode measures the round trip to a node for as long as that node is in the cluster. The first pings
-// follow each other at once, because no election over a long line can succeed without an estimate.
+// pingNode measures the round trip to a node and collects its health reports, for as long as that node is in
+// the cluster. The first pings follow each other at once, because no election over a long line can succeed
+// without an estimate.
 func (n *Node) pingNode(ctx context.Context, name string) {
 	defer n.roundTrips.forget(name)
+	n.health.Track(name)
+	defer n.health.Forget(name)
 	peer := n.cfg.Network.Peer(name)
 	for slices.Contains(n.peerNames(), name) {
-		begun := time.Now()
-		call, cancel := context.WithTimeout(ctx, pingTimeout)
-		_, err := peer.Call(call, callPing, nil)
-		cancel()
-		if err == nil && !n.roundTrips.record(name, time.Since(begun)) {
-			continue
+		if report, took, err := ping(ctx, peer); err == nil {
+			estimated := n.roundTrips.record(name, took)
+			n.health.Record(name, report, took-cmp.Or(n.roundTrips.to(name), took))
+			if !estimated {
+				continue
+			}
 		}
 		peer.SetFar(n.roundTrips.distance(name) > 0)
-		if !pause.For(ctx, pingInterval) {
+		if !n.waitForNextPing(ctx) {
 			return
 		}
 	}
 	peer.SetFar(false)
+}
+
+// ping returns the health report of a node, and how long the answer took.
+func ping(ctx context.Context, peer Peer) (report health.Report, took time.Duration, err error) {
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
+	defer cancel()
+	begun := time.Now()
+	answer, err := peer.Call(ctx, callPing, nil)
+	if err != nil {
+		return report, 0, err
+	}
+	took = time.Since(begun)
+	err = json.Unmarshal(answer, &report)
+	return report, took, err
+}
+
+// waitForNextPing waits for pingInterval, or for half of it if this node may be sick and needs fresh reports.
+// It returns false if ctx has ended.
+func (n *Node) waitForNextPing(ctx context.Context) bool {
+	return pause.For(ctx, pingInterval/2) && (n.health.Suspicious() || pause.For(ctx, pingInterval/2))
 }
 
 // adaptToDistance updates what depends on the round trips and on this node's role: the distance to a

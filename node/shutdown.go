@@ -13,14 +13,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Ready returns nil if this node can serve clients: a majority confirms the leader, and this node
-// has caught up with it.
+// Ready returns nil if this node can serve clients: a majority confirms the leader, this node
+// has caught up with it, and it is not sick.
 func (n *Node) Ready() error {
 	if err := n.Err(); err != nil {
 		return err
 	}
 	if n.removed() {
 		return errors.New(removedText)
+	}
+	if cause := n.health.Verdict().Sick; cause != "" {
+		return errors.New(describeSickness(cause))
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), n.roundTimeout())
 	defer cancel()
@@ -70,7 +73,7 @@ func (n *Node) transferToOne(ctx context.Context, successors []raft.Server) erro
 }
 
 // successors returns the other reachable voters for which fits is true, the longest log first.
-// Drained nodes come last, because they would have to transfer leadership again. alone is true if
+// Drained and sick nodes come last, because they would have to transfer leadership again. alone is true if
 // the cluster has no other voter.
 func (n *Node) successors(ctx context.Context, fits func(identity) bool) (successors []raft.Server, alone bool) {
 	servers := slices.DeleteFunc(n.servers(), func(s raft.Server) bool {
@@ -86,7 +89,7 @@ func (n *Node) successors(ctx context.Context, fits func(identity) bool) (succes
 		return id.Server != string(s.ID) || !fits(id) || last(s) < n.failedTransfers.minIndex(n.raft.CurrentTerm(), s.ID)
 	})
 	rank := func(s raft.Server) uint64 {
-		if identities[string(s.Address)].Draining {
+		if id := identities[string(s.Address)]; id.Draining || id.Sick != "" {
 			return 0
 		}
 		return last(s)

@@ -17,6 +17,8 @@ import (
 // randomized timers take up to three election timeouts to notice, and over long lines their candidates often
 // split the vote. So the followers ask each other. If a majority hears nothing, they go on as after a
 // crash. This only decides who campaigns and when: the election itself is Raft's. See docs/adr/0111.
+//
+// A leader whose answers keep coming late is treated in the same way. See docs/adr/0134.
 
 // silenceReport is a follower's answer to the question whether its leader is silent.
 type silenceReport struct {
@@ -26,7 +28,11 @@ type silenceReport struct {
 }
 
 // untilSilent returns how long it takes until the named leader counts as silent here, if no message arrives.
+// One that this node blames for its late probes counts as silent already.
 func (n *Node) untilSilent(leader string) time.Duration {
+	if n.health.Verdict().Blamed == leader {
+		return 0
+	}
 	return n.silenceTimeout(leader) - time.Since(n.link.LastFromLeader())
 }
 
@@ -46,7 +52,11 @@ func (n *Node) checkSilence(ctx context.Context, l *leadership) (next time.Durat
 		return tick
 	}
 	if n.waitForTurn(ctx, n.electionRank(rivals, last), l.server, term) && n.untilSilent(l.ID) <= 0 {
-		n.log.Debug("the leader is silent, starting an election", "leader", l.ID, "term", term)
+		if n.health.Verdict().Blamed == l.ID {
+			n.log.Warn(l.ID + " answers a majority of the nodes too late, starting an election")
+		} else {
+			n.log.Debug("the leader is silent, starting an election", "leader", l.ID, "term", term)
+		}
 		n.campaign()
 	}
 	return tick

@@ -50,7 +50,7 @@ func TestContactFollowsClocksThatAreSetBack(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	c.announced()
 	n := c.leader()
-	n.contact.upToDate.Store(time.Now().Add(year).Unix()) // as trackContact does while the clocks are ahead
+	n.contact.upToDate.Store(time.Now().Add(year).Unix()) // as a probe does while the clocks are ahead
 	n.storeContact(0)
 	eventually(t, "the stored time is not in the future", func() bool {
 		stored, err := n.store.Contact()

@@ -29,6 +29,13 @@ func (n *Node) roundTimeout() time.Duration {
 	return 4*n.cfg.HeartbeatTimeout + 6*n.roundTrips.farthest()
 }
 
+// probeInterval is the time between two probes of this node's health.
+func (n *Node) probeInterval() time.Duration { return 2 * n.cfg.HeartbeatTimeout }
+
+// slowProbe is the mean delay of probes from which a node on a LAN counts as slow. It is 100 ms by default,
+// which is about where people begin to notice.
+func (n *Node) slowProbe() time.Duration { return 2 * n.cfg.HeartbeatTimeout / 5 }
+
 // stuckTransfer is the maximum time for which a leadership transfer may block entries. Raft
 // cancels a transfer after one or two election timeouts.
 func (n *Node) stuckTransfer() time.Duration { return 4 * n.electionTimeout() }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/trust"
+	"github.com/parley-chat/parley/node/internal/health"
 )
 
 // warning is a problem that needs an operator's attention. "parley status" shows it.
@@ -27,10 +28,11 @@ const (
 	noMajority urgency = iota
 	diskFull
 	nodeDown
+	nodeSick
 	oldCopy
 	nodeLags
 	fileProblem
-	certificateExpires
+	setupProblem
 	notificationsFail
 	diskSlow
 	clockWrong
@@ -43,8 +45,12 @@ func (n *Node) warnings() (all []warning) {
 	if n.removed() {
 		all = append(all, warning{nodeDown, removedText})
 	}
+	sick := n.health.Verdict().Sick
+	if sick != "" {
+		all = append(all, warning{nodeSick, describeSickness(sick)})
+	}
 	for _, text := range n.cfg.Warnings() {
-		all = append(all, warning{certificateExpires, text})
+		all = append(all, warning{setupProblem, text})
 	}
 	for _, text := range n.push.Warnings() {
 		all = append(all, warning{notificationsFail, text})
@@ -55,7 +61,7 @@ func (n *Node) warnings() (all []warning) {
 	if text := n.clockWarning(); text != "" {
 		all = append(all, warning{clockWrong, text})
 	}
-	if t := n.flushes.get(); t > slowFlush {
+	if t := n.flushes.get(); t > slowFlush && sick != health.Disk {
 		all = append(all, warning{diskSlow, fmt.Sprintf(
 			"the disk needs %v to store an entry, and each command waits for it while this node leads: "+
 				"use a faster disk, or find out what else uses this one", t.Round(time.Millisecond))})
@@ -125,6 +131,36 @@ func learnerWarnings(servers []raft.Server, identities map[string]identity) (all
 	return all
 }
 
+// linkWarnings names the pairs of running nodes that have no connection. A node that has only just started is
+// left out, because the others need a moment to connect to it again.
+func linkWarnings(names []string, identities map[string]identity) (all []warning) {
+	for i, a := range names {
+		for _, b := range names[i+1:] {
+			first, second := identities[a], identities[b]
+			broken := slices.Contains(first.Unreachable, b) || slices.Contains(second.Unreachable, a)
+			if broken && min(first.Uptime, second.Uptime) > pingTimeout {
+				all = append(all, warning{nodeDown,
+					fmt.Sprintf("%s and %s are running, but have no connection: check the network and the firewalls between them", a, b)})
+			}
+		}
+	}
+	return all
+}
+
+// lagAlarm is the number of committed entries from which a node that lacks them counts as lagging. One that
+// lacks fewer for long finds itself sick.
+const lagAlarm = 4096
+
+// lags reports whether a node lags, according to the reports of all nodes that have answered.
+func lags(id identity, identities map[string]identity) bool {
+	for _, other := range identities {
+		if id.Last+lagAlarm < other.Commit {
+			return true
+		}
+	}
+	return false
+}
+
 // clusterWarnings returns the problems that show only when the nodes' reports are compared, such as
 // a lost majority, a lagging node or mixed versions.
 func (n *Node) clusterWarnings(names []string, identities map[string]identity) (all []warning) {
@@ -172,7 +208,7 @@ func (n *Node) clusterWarnings(names []string, identities map[string]identity) (
 				name + " is in --members, but not in the cluster: start it with an empty data directory and --join"})
 		}
 	}
-	all = append(all, learnerWarnings(n.servers(), identities)...)
+	all = slices.Concat(all, learnerWarnings(n.servers(), identities), linkWarnings(names, identities))
 	for _, name := range names {
 		id, ok := identities[name]
 		switch {

@@ -191,8 +191,8 @@ func TestMissingLeader(t *testing.T) {
 		})
 	}
 	c.f.isolate(cut.cfg.Name, true)
-	missing(leaderlessStep)
-	missing(2 * leaderlessStep)
+	missing(leaveStep)
+	missing(2 * leaveStep)
 	if l, _ := c.leader(c.others(cut.cfg.Name)...).Leadership(); l.Missing > 0 {
 		t.Errorf("a node with a leader says %+v", l)
 	}

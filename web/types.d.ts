@@ -148,6 +148,8 @@ interface ClusterNode {
   role?: 'ROLE_LEADER' | 'ROLE_FOLLOWER' | 'ROLE_CANDIDATE' | 'ROLE_LEARNER';
   clientAddress?: string;
   reachable?: boolean;
+  /** Why the node serves much worse than the others, such as "its disk is slow". */
+  sick?: string;
 }
 
 interface Election {

@@ -386,6 +386,10 @@ type Node struct {
 	Applied   uint64 `json:"applied"`   // index of the last log entry in the node's state
 	Reachable bool   `json:"reachable"` // whether the node answered
 
+	// Sick says why the node serves much worse than the others and sends its clients away, such as
+	// "its disk is slow". It is a text for people, and "" if the node is well.
+	Sick string `json:"sick,omitempty"`
+
 	BinaryVersion string `json:"binary_version"` // version of the node's binary, such as v1.2.0
 	MaxVersion    uint64 `json:"max_version"`    // highest version of the replicated state that the binary supports
 	Version       uint64 `json:"version"`        // version of the replicated state, as the node knows it
@@ -406,7 +410,13 @@ type Leader struct {
 	// Missing is how long the node that was asked has known no leader, in steps of 5 s. It may be
 	// cut off from the others, so clients should try another node.
 	Missing time.Duration
+	// Sick is how long the node that was asked has served much worse than the others, rounded up to steps
+	// of 5 s. It still answers, but clients should try another node.
+	Sick time.Duration
 }
+
+// ShouldLeave reports whether clients should try another node than the one that was asked.
+func (l Leader) ShouldLeave() bool { return l.Missing > 0 || l.Sick > 0 }
 
 // Leadership returns the leader, and a channel that is closed when the leader changes.
 type Leadership func() (Leader, <-chan struct{})

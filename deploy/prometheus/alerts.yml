@@ -25,13 +25,14 @@ groups:
         annotations:
           summary: The node at {{ $labels.instance }} has only {{ $value | humanize1024 }}B of disk space left.
           runbook: /usr/share/doc/parley/docs/operations.md#disk-nearly-full
-      - alert: ParleyNodeLags
-        expr: parley_node_lag_entries > 4096
-        for: 10m
+      - alert: ParleyNodeSick
+        # A sick node looks well again while nobody writes, so half of the time is enough.
+        expr: sum by (instance) (sum_over_time(parley_node_sick[10m])) / max by (instance) (count_over_time(parley_node_sick[10m])) > 0.5
+        for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The node {{ $labels.peer }} is {{ $value }} log entries behind, and does not catch up.
-          runbook: /usr/share/doc/parley/docs/operations.md#node-lags
+          summary: The node at {{ $labels.instance }} is much slower than the others, and sends its clients away.
+          runbook: /usr/share/doc/parley/docs/operations.md#node-sick
       - alert: ParleyDiskSlow
         # The two-minute average rises late, because it includes many earlier fast entries. irate reacts sooner.
         # A disk that is busy for less than 2 s had one slow moment only.

@@ -23,7 +23,7 @@ tests:
       - {series: 'parley_node_term{instance="n1"}', values: 7+1x3000}
       - {series: 'parley_node_disk_free_bytes{instance="n1"}', values: 1000000000x3000}
       - {series: 'parley_node_disk_reserve_bytes{instance="n1"}', values: 1073741824x3000}
-      - {series: 'parley_node_lag_entries{peer="n2"}', values: 5000x3000}
+      - {series: 'parley_node_sick{instance="n2", cause="disk"}', values: 1x3000}
       - {series: 'parley_node_flush_seconds_sum{instance="n1"}', values: 0+60x3000}
       - {series: 'parley_node_flush_seconds_count{instance="n1"}', values: 0+400x3000}
       - {series: 'parley_node_clock_difference_seconds{instance="n1"}', values: -60x3000}

@@ -12,7 +12,7 @@ tests:
       - {series: 'parley_node_term{instance="n2"}', values: 0x150 700x50} # joined with an empty directory
       - {series: 'parley_node_disk_free_bytes{instance="n1"}', values: 50000000000x200}
       - {series: 'parley_node_disk_reserve_bytes{instance="n1"}', values: 1073741824x200}
-      - {series: 'parley_node_lag_entries{peer="n2"}', values: 3x200}
+      - {series: 'parley_node_sick{instance="n2", cause="backlog"}', values: 0x172 1x2 0x25} # it catches up
       - {series: 'parley_node_flush_seconds_sum{instance="n1"}', values: 0+1x200}
       - {series: 'parley_node_flush_seconds_count{instance="n1"}', values: 0+600x200}
       - {series: 'parley_node_clock_difference_seconds{instance="n1"}', values: -0.01x200}
@@ -40,6 +40,21 @@ tests:
             exp_annotations:
               summary: The disk of the node at n1 needs 125ms to store an entry.
               runbook: /usr/share/doc/parley/docs/operations.md#disk-slow
+  - name: a node is sick most of the time from minute 30, for changing causes
+    interval: 1m
+    input_series:
+      - {series: 'parley_node_sick{instance="n1", cause="disk"}', values: 0x50}
+      - {series: 'parley_node_sick{instance="n2", cause="disk"}', values: 0x29 1 0 0 1 0 0 1 0 0 1 0 0 1 0 0 1 0 0 1 0 0}
+      - {series: 'parley_node_sick{instance="n2", cause="network"}', values: 0x29 0 1 0 0 1 0 0 1 0 0 1 0 0 1 0 0 1 0 0 1 0}
+    alert_rule_test:
+      - {alertname: ParleyNodeSick, eval_time: 32m}
+      - alertname: ParleyNodeSick
+        eval_time: 48m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n2}
+            exp_annotations:
+              summary: The node at n2 is much slower than the others, and sends its clients away.
+              runbook: /usr/share/doc/parley/docs/operations.md#node-sick
   - name: certificates expire
     interval: 1m
     input_series:

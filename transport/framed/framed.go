@@ -36,7 +36,7 @@ func New(nodeID string, cfg mux.ServerConfig) *Gateway {
 	if leadership := cfg.Leadership; leadership != nil {
 		cfg.Leadership = func() (parley.Leader, <-chan struct{}) {
 			leader, changed := leadership()
-			return parley.Leader{Missing: leader.Missing}, changed
+			return parley.Leader{Missing: leader.Missing, Sick: leader.Sick}, changed
 		}
 	}
 	g.stay = mux.NewServer(cfg)

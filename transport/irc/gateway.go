@@ -43,7 +43,7 @@ type Config struct {
 	// within 4/3 of this time. The default is 45 s, because load balancers commonly close
 	// connections that are idle for 50 s.
 	IdleTimeout time.Duration
-	// Leadership tells when the node has lost the leader, so that clients can be sent a notice.
+	// Leadership tells when the node has lost the leader or is sick, so that clients can be sent a notice.
 	// It may be nil.
 	Leadership parley.Leadership
 	// Nodes returns the names of all nodes. If it is nil, this is the only node.
@@ -60,11 +60,11 @@ type Config struct {
 // rooms that have clients on this node, and send heartbeats to the gateways of the other
 // nodes.
 type Gateway struct {
-	cfg           Config
-	log           *slog.Logger
-	started       time.Time
-	open          atomic.Int64 // number of connections, registered or not
-	leaderMissing atomic.Bool  // the clients have been told that the node has lost the leader
+	cfg     Config
+	log     *slog.Logger
+	started time.Time
+	open    atomic.Int64 // number of connections, registered or not
+	trouble atomic.Int32 // the nodeTrouble of which the clients have last been told
 
 	watches   transport.Watches
 	encodings transport.Encodings // caches encoded messages for each set of capabilities

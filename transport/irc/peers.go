@@ -1,6 +1,7 @@
 package irc
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"time"
@@ -242,8 +243,29 @@ func (g *Gateway) tick() {
 	g.apply(nil, heartbeatElapsed{})
 }
 
-// checkLeader sends the clients a notice when this node loses or regains the leader. It does not
-// disconnect them, because many would wait for minutes before they reconnect.
+// nodeTrouble is a state of this node of which its clients get a notice.
+type nodeTrouble int32
+
+const (
+	noTrouble nodeTrouble = iota
+	leaderMissing
+	nodeSick
+)
+
+// troubleNotices has the notices for the beginning and the end of each trouble.
+var troubleNotices = map[nodeTrouble]struct{ begins, ends string }{
+	leaderMissing: {
+		"This node has lost the other nodes. New messages come when it finds them again, or when you connect to another node.",
+		"This node has found the other nodes again.",
+	},
+	nodeSick: {
+		"This node is much slower than the others. Messages may be late until it recovers, or until you connect to another node.",
+		"This node is as fast as the others again.",
+	},
+}
+
+// checkLeader sends the clients a notice when this node loses the leader or becomes sick, and when that is
+// over. It does not disconnect them, because many would wait for minutes before they reconnect.
 func (g *Gateway) checkLeader() {
 	if g.cfg.Leadership == nil {
 		return
@@ -251,15 +273,19 @@ func (g *Gateway) checkLeader() {
 	leader, _ := g.cfg.Leadership()
 	g.mu.RLock()
 	defer g.mu.RUnlock()
-	alone := leader.Missing > 0 && g.conns > 0
-	if g.leaderMissing.Swap(alone) == alone {
+	now := noTrouble
+	switch {
+	case g.conns == 0:
+	case leader.Missing > 0:
+		now = leaderMissing
+	case leader.Sick > 0:
+		now = nodeSick
+	}
+	before := nodeTrouble(g.trouble.Swap(int32(now)))
+	if before == now {
 		return
 	}
-	text := "This node has found the other nodes again."
-	if alone {
-		text = "This node has lost the other nodes. " +
-			"New messages come when it finds them again, or when you connect to another node."
-	}
+	text := cmp.Or(troubleNotices[now].begins, troubleNotices[before].ends)
 	for _, u := range g.users {
 		for c := range u.conns {
 			c.send(c.numeric("NOTICE", text))

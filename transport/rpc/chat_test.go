@@ -266,28 +266,36 @@ func TestWatchSurvivesLeaderChange(t *testing.T) {
 	w.want(err, codes.NotFound, "NO_SUCH_USER")
 }
 
-// TestWatchWithoutLeader: a watch ends when the leader is missing for long, because another node may have one.
-func TestWatchWithoutLeader(t *testing.T) {
-	var leader atomic.Pointer[parley.Leader]
-	leader.Store(&parley.Leader{ID: "n1", Self: true})
-	changed := make(chan struct{})
-	w := newWorld(t, Config{Leadership: func() (parley.Leader, <-chan struct{}) {
-		l := *leader.Load()
-		if l.Missing > 0 {
-			return l, nil
+// A watch ends when the node is sick or the leader is missing for long, because another node may do better.
+func TestWatchEndsWhenClientsShouldLeave(t *testing.T) {
+	for why, trouble := range map[string]parley.Leader{
+		"no leader": {Missing: 5 * time.Second},
+		"slower":    {ID: "n2", Sick: 5 * time.Second},
+	} {
+		var leader atomic.Pointer[parley.Leader]
+		leader.Store(&parley.Leader{ID: "n1", Self: true})
+		changed := make(chan struct{})
+		w := newWorld(t, Config{Leadership: func() (parley.Leader, <-chan struct{}) {
+			l := *leader.Load()
+			if l.ShouldLeave() {
+				return l, nil
+			}
+			return l, changed
+		}})
+		w.run(parley.CreateUser{Name: "ann"})
+		watch, err := w.chat().Watch(w.ctx, &parleyv1.WatchRequest{User: "ann"})
+		if err != nil {
+			t.Fatal(err)
 		}
-		return l, changed
-	}})
-	w.run(parley.CreateUser{Name: "ann"})
-	watch, err := w.chat().Watch(w.ctx, &parleyv1.WatchRequest{User: "ann"})
-	if err != nil {
-		t.Fatal(err)
+		w.eventually("the watch is there", func() bool { return w.fake.Watches() == 1 })
+		leader.Store(&trouble)
+		close(changed)
+		_, err = watch.Recv()
+		w.want(err, codes.Unavailable, "NO_QUORUM")
+		if !strings.Contains(err.Error(), why) {
+			t.Errorf("%v does not say %q", err, why)
+		}
 	}
-	w.eventually("the watch is there", func() bool { return w.fake.Watches() == 1 })
-	leader.Store(&parley.Leader{Missing: 5 * time.Second})
-	close(changed)
-	_, err = watch.Recv()
-	w.want(err, codes.Unavailable, "NO_QUORUM")
 }
 
 // TestSlowWatch: a client that does not read delays nobody else, and uses no more memory than

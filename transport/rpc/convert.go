@@ -76,7 +76,7 @@ func attributes(kind string, others map[string]string) parley.Attributes {
 func toMember(m parley.Node) *parleyv1.Member {
 	return &parleyv1.Member{
 		Name: m.ID, ServerId: m.Server, Role: toRole(m.Role), ClientAddress: m.Client, PeerAddress: m.Peer,
-		Term: m.Term, Applied: m.Applied, Reachable: m.Reachable,
+		Term: m.Term, Applied: m.Applied, Reachable: m.Reachable, Sick: m.Sick,
 	}
 }
 

@@ -96,8 +96,8 @@ type Gateway struct {
 	draining context.Context
 	drain    context.CancelFunc // cancels draining: watches end, and no new call starts
 	running  sync.WaitGroup
-	// hasLeader is canceled, and replaced by a new context, when the node has had no leader for a while.
-	hasLeader atomic.Pointer[cancelable]
+	// keepsWatches is canceled, and replaced by a new context, whenever clients should leave this node.
+	keepsWatches atomic.Pointer[cancelable]
 }
 
 // minPing is the shortest interval at which a client may send keepalive pings.
@@ -112,7 +112,7 @@ func New(cfg Config) *Gateway {
 	}
 	g.callers = &callers{g: g, all: make(map[any]*caller)}
 	g.draining, g.drain = context.WithCancel(context.Background())
-	g.hasLeader.Store(newCancelable())
+	g.keepsWatches.Store(newCancelable())
 	g.server = grpc.NewServer(
 		grpc.MaxRecvMsgSize(cfg.MaxFrame), grpc.MaxSendMsgSize(cfg.MaxFrame),
 		grpc.MaxHeaderListSize(16<<10), grpc.MaxConcurrentStreams(uint32(cfg.MaxStreams)),
@@ -188,16 +188,17 @@ func (g *Gateway) Close() {
 // cancelable is a context together with its cancel function.
 type cancelable struct {
 	context.Context
-	end context.CancelFunc
+	end context.CancelCauseFunc
 }
 
 func newCancelable() *cancelable {
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := context.WithCancelCause(context.Background())
 	return &cancelable{ctx, cancel}
 }
 
-// updateHealth keeps the health service current: a node is healthy while it knows the leader. If the
-// leader is missing for long, it also ends all watches, so that their clients try another node.
+// updateHealth keeps the health service current: a node is healthy while it knows the leader and is not
+// sick. If it is sick, or the leader is missing for long, it also ends all watches, so that their clients
+// try another node. It does not refuse new ones, because some clients know only one address.
 func (g *Gateway) updateHealth() {
 	services := []string{"", parleyv1.ChatService_ServiceDesc.ServiceName, helloworld.Chat_ServiceDesc.ServiceName}
 	for {
@@ -206,11 +207,14 @@ func (g *Gateway) updateHealth() {
 		if g.cfg.Leadership != nil {
 			var leader parley.Leader
 			leader, changed = g.cfg.Leadership()
-			if leader.ID == "" {
+			if leader.ID == "" || leader.Sick > 0 {
 				state = healthpb.HealthCheckResponse_NOT_SERVING
 			}
-			if leader.Missing > 0 {
-				g.hasLeader.Swap(newCancelable()).end()
+			switch {
+			case leader.Missing > 0:
+				g.keepsWatches.Swap(newCancelable()).end(errNoLeader)
+			case leader.Sick > 0:
+				g.keepsWatches.Swap(newCancelable()).end(errSick)
 			}
 		}
 		for _, name := range services {
@@ -228,4 +232,5 @@ var (
 	errTimeout  = errors.New("the call took too long")
 	errDraining = errors.New("this node is shutting down")
 	errNoLeader = errors.New("this node has found no leader for some seconds: use another node")
+	errSick     = errors.New("this node is much slower than the others: use another node")
 )

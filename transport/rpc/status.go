@@ -89,7 +89,7 @@ func failure(ctx context.Context, err error) error {
 		}
 	case errors.Is(cause, errDraining):
 		e = parley.Errorf(parley.CodeShuttingDown, "%v", cause)
-	case errors.Is(cause, errNoLeader):
+	case errors.Is(cause, errNoLeader), errors.Is(cause, errSick):
 		e = parley.Errorf(parley.CodeNoQuorum, "%v", cause)
 	default:
 		return status.FromContextError(ctx.Err()).Err()

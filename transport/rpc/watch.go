@@ -15,15 +15,16 @@ import (
 	"github.com/parley-chat/parley/transport"
 )
 
-// leaveJitter is the maximum jitter with which a node without a leader ends its watches, so that their
-// clients do not all reconnect to the next node at once.
+// leaveJitter is the maximum jitter with which a node ends its watches when clients should leave it, so that
+// they do not all reconnect to the next node at once.
 const leaveJitter = time.Second / 2
 
-// leaveWithoutLeader arranges for the call to be canceled when the node has had no leader for a while.
-func (g *Gateway) leaveWithoutLeader(ctx context.Context) (stop func() bool) {
-	return context.AfterFunc(g.hasLeader.Load(), func() {
+// cancelWhenLeaving arranges for the call to be canceled when the node is sick, or has had no leader for a while.
+func (g *Gateway) cancelWhenLeaving(ctx context.Context) (stop func() bool) {
+	keeps := g.keepsWatches.Load()
+	return context.AfterFunc(keeps, func() {
 		pause.For(ctx, rand.N(leaveJitter))
-		callOf(ctx).cancel(errNoLeader)
+		callOf(ctx).cancel(context.Cause(keeps))
 	})
 }
 
@@ -34,7 +35,7 @@ func (c *chat) Watch(in *parleyv1.WatchRequest, out grpc.ServerStreamingServer[p
 	if err != nil {
 		return err
 	}
-	stop := c.g.leaveWithoutLeader(ctx)
+	stop := c.g.cancelWhenLeaving(ctx)
 	defer stop()
 	if err := out.SendHeader(nil); err != nil {
 		return err
@@ -94,11 +95,11 @@ type Watcher struct {
 func (g *Gateway) Watch(ctx context.Context, client Watcher) {
 	ctx, observed := g.observe(ctx, parleyv1.ChatService_Watch_FullMethodName)
 	w := &watch{g: g, ctx: ctx, send: client.Send, eventsBegun: client.EventsBegun}
-	stopLeaderCheck := g.leaveWithoutLeader(ctx)
+	stopLeaveCheck := g.cancelWhenLeaving(ctx)
 	stopDrainCheck := context.AfterFunc(g.draining, func() { callOf(ctx).cancel(errDraining) })
 	ended := client.End
 	w.end = func(err error) {
-		stopLeaderCheck()
+		stopLeaveCheck()
 		stopDrainCheck()
 		observed(err)
 		ended(err)

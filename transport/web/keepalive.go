@@ -45,7 +45,7 @@ func (g *Gateway) nodesDigest(ctx context.Context) (string, error) {
 	}
 	digest := fnv.New64a()
 	for _, n := range r.Nodes {
-		fmt.Fprintf(digest, "%q %q %t %q\n", n.ID, n.Role, n.Reachable, n.Client)
+		fmt.Fprintf(digest, "%q %q %t %q %q\n", n.ID, n.Role, n.Reachable, n.Client, n.Sick)
 	}
 	return hex.EncodeToString(digest.Sum(nil)), nil
 }

@@ -60,14 +60,19 @@ function linkState() {
   return Date.now() - lostSince >= RECONNECTING_AFTER_MS ? 'lost' : 'up';
 }
 
+/** Returns the nodes that answer, but serve much worse than the others. */
+const sickNodes = () => cluster.members.filter(member => member.sick);
+
 /** @param {string} link */
 function drawSummary(link) {
   const { node, voters, up } = cluster;
   const lost = link === 'lost';
   for (const dots of $all('.dots')) {
-    setChildren(dots, voters.map(({ reachable }) => make('i', { className: classes({ off: !reachable || lost }) })));
+    setChildren(dots, voters.map(({ reachable, sick }) =>
+      make('i', { className: classes({ off: !reachable || lost, sick: Boolean(sick) }) })));
   }
-  const summary = lost ? 'reconnecting…' : node && `${node} · ${up} of ${voters.length} up`;
+  const sick = sickNodes().map(({ name }) => `, ${name} sick`).join('');
+  const summary = lost ? 'reconnecting…' : node && `${node} · ${up} of ${voters.length} up${sick}`;
   for (const element of $all('.say')) setText(element, summary);
 }
 
@@ -116,16 +121,17 @@ function drawPromises(link) {
 function drawNodes() {
   const { node, members, voters } = cluster;
   for (const section of $all('#status section')) section.hidden = !voters.length;
-  $('#status h1').textContent = headline();
-  $('#status header p').textContent = voters.length || cluster.alone ? outlook() : '';
-  const rows = members.map(({ name, role, reachable, clientAddress = '' }) =>
-    ({ key: name, role, reachable, clientAddress, serves: name === node, killable }));
-  drawRows($('#status tbody'), rows, ({ key: name, role, reachable, clientAddress, serves, killable }) => {
+  $('#status h1').textContent = headline() + describeSickCount();
+  $('#status header p').textContent = voters.length || cluster.alone ? describeSickness() + outlook() : '';
+  const rows = members.map(({ name, role, reachable, sick, clientAddress = '' }) =>
+    ({ key: name, role, reachable, sick, clientAddress, serves: name === node, killable }));
+  drawRows($('#status tbody'), rows, ({ key: name, role, reachable, sick, clientAddress, serves, killable }) => {
     const activity = !reachable ? 'does not answer' : role ? ROLES[role] : 'starts';
     const kill = () => fetch(`${originOf(clientAddress)}/kill`, { method: 'POST' }).catch(checkCluster);
     return make('tr', {},
       make('th', { scope: 'row' }, name),
-      make('td', {}, make(role === 'ROLE_LEADER' ? 'b' : 'span', {}, activity), serves && ', serves you'),
+      make('td', {}, make(role === 'ROLE_LEADER' ? 'b' : 'span', {}, activity),
+        sick && ', is sick', serves && ', serves you'),
       make('td', {}, clientAddress,
         killable && reachable && button('Kill', kill, { className: 'kill', ariaLabel: `Kill ${name}` })));
   });
@@ -139,6 +145,15 @@ function headline() {
   const nodes = all === 1 ? 'node' : 'nodes';
   return `${capitalize(numberWord(up))} of ${numberWord(all)} ${nodes} ${up === 1 ? 'is' : 'are'} up`;
 }
+
+function describeSickCount() {
+  const { length } = sickNodes();
+  return length ? `, but ${numberWord(length)} ${length === 1 ? 'is' : 'are'} sick` : '';
+}
+
+const describeSickness = () => sickNodes()
+  .map(({ name, sick }) => `${name} sends its clients to the others, because ${sick}. `)
+  .join('');
 
 function outlook() {
   if (cluster.alone) return `${describeReading().join(' ')} New messages wait ${untilMajority()}.`;

@@ -2,7 +2,6 @@ package mux
 
 import (
 	"sync"
-	"time"
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/wire"
@@ -13,11 +12,11 @@ import (
 type redirector struct {
 	leadership parley.Leadership
 
-	mu      sync.Mutex
-	conns   map[*serverConn]struct{}
-	leader  parley.Leader // the last known leader
-	missing time.Duration // how long no leader has been known
-	loop    *loop         // nil: no connections
+	mu     sync.Mutex
+	conns  map[*serverConn]struct{}
+	leader parley.Leader // the last known leader
+	last   parley.Leader // the result of the last check, with or without a leader
+	loop   *loop         // nil: no connections
 }
 
 // loop has the channels that stop one call of run, and that signal its exit.
@@ -72,15 +71,15 @@ func (r *redirector) run(l *loop) {
 	}
 }
 
-// check returns the leader, and sends redirects if it has changed, or is still missing. The caller
-// holds mu.
+// check returns the leader, and sends redirects if it has changed. While clients should leave this node, it
+// also sends one at each step of that time, which names no leader if none is known. The caller holds mu.
 func (r *redirector) check() (parley.Leader, <-chan struct{}) {
 	leader, changed := r.leadership()
-	missing := leader.Missing != r.missing && leader.Missing > 0
-	r.missing = leader.Missing
+	leave := leader.ShouldLeave() && leader != r.last
+	r.last = leader
 	if leader.ID != "" && leader != r.leader {
 		r.leader = leader
-	} else if !missing {
+	} else if !leave {
 		return leader, changed
 	}
 	for c := range r.conns {

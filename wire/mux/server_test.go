@@ -264,7 +264,11 @@ func TestRedirects(t *testing.T) {
 			set(parley.Leader{Missing: time.Second})
 			set(parley.Leader{Missing: 2 * time.Second})
 		}
-		if got := strings.Join(redirects, " "); got != "n2@b:1 n3@c:1 n3@c:1 @ @ @ @" {
+		set(parley.Leader{ID: "n1", Self: true, Sick: time.Second}) // nobody else can serve these clients yet
+		set(parley.Leader{Sick: time.Second})
+		set(parley.Leader{ID: "n2", Client: "b:1", Sick: time.Second})
+		set(parley.Leader{ID: "n2", Client: "b:1", Sick: 2 * time.Second})
+		if got := strings.Join(redirects, " "); got != "n2@b:1 n3@c:1 n3@c:1 @ @ @ @ @ n2@b:1 n2@b:1" {
 			t.Errorf("redirects: %q", got)
 		}
 	})

@@ -2702,7 +2702,10 @@ type Member struct {
 	// The last log entry that the node has applied.
 	Applied uint64 `protobuf:"varint,7,opt,name=applied,proto3" json:"applied,omitempty"`
 	// The node has just answered.
-	Reachable     bool `protobuf:"varint,8,opt,name=reachable,proto3" json:"reachable,omitempty"`
+	Reachable bool `protobuf:"varint,8,opt,name=reachable,proto3" json:"reachable,omitempty"`
+	// Why the node serves much worse than the others and sends its clients away, such as "its disk is slow".
+	// It is a text for people. Empty: the node is well.
+	Sick          string `protobuf:"bytes,9,opt,name=sick,proto3" json:"sick,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2791,6 +2794,13 @@ func (x *Member) GetReachable() bool {
 		return x.Reachable
 	}
 	return false
+}
+
+func (x *Member) GetSick() string {
+	if x != nil {
+		return x.Sick
+	}
+	return ""
 }
 
 // RoomSettings are what the owner and the moderators of a room choose.
@@ -7467,7 +7477,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x1a\n" +
 	"\bprevious\x18\x03 \x01(\tR\bprevious\x12\x12\n" +
 	"\x04term\x18\x04 \x01(\x04R\x04term\x12\x19\n" +
-	"\bpause_ms\x18\x05 \x01(\x01R\apauseMs\"\xf4\x01\n" +
+	"\bpause_ms\x18\x05 \x01(\x01R\apauseMs\"\x88\x02\n" +
 	"\x06Member\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tserver_id\x18\x02 \x01(\tR\bserverId\x12#\n" +
@@ -7476,7 +7486,8 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\fpeer_address\x18\x05 \x01(\tR\vpeerAddress\x12\x12\n" +
 	"\x04term\x18\x06 \x01(\x04R\x04term\x12\x18\n" +
 	"\aapplied\x18\a \x01(\x04R\aapplied\x12\x1c\n" +
-	"\treachable\x18\b \x01(\bR\treachable\"\xfa\x03\n" +
+	"\treachable\x18\b \x01(\bR\treachable\x12\x12\n" +
+	"\x04sick\x18\t \x01(\tR\x04sick\"\xfa\x03\n" +
 	"\fRoomSettings\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1f\n" +
 	"\vinvite_only\x18\x02 \x01(\bR\n" +

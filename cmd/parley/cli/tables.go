@@ -94,6 +94,9 @@ func printMembers(out io.Writer, members []parley.Node) error {
 		reachable, term, applied, version := "no", "-", "-", "-"
 		if m.Reachable {
 			reachable = "yes"
+			if m.Sick != "" {
+				reachable = "yes, but sick"
+			}
 			term, applied = strconv.FormatUint(m.Term, 10), strconv.FormatUint(m.Applied, 10)
 			version = strconv.FormatUint(m.Version, 10)
 			if m.MaxVersion > m.Version {

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"math"
 	"os"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -36,7 +35,7 @@ type stage struct {
 	oldest uint32     // the oldest live cycle; sectors of earlier cycles are ignored
 	moved  movedRange // the entries that raft-boltdb must contain; used only at startup
 
-	onFlush func(time.Duration)
+	onFlush func() (ended func())
 
 	current segment      // the segment to which entries are appended
 	full    chan segment // passes a full segment to the goroutine that moves its entries
@@ -123,15 +122,14 @@ func (t *stage) append(entries []*raft.Log) error {
 	if t.current.end+size > t.size {
 		return fmt.Errorf("log entry %d has %d bytes, a segment has %d", entries[0].Index, size, t.size)
 	}
+	if t.onFlush != nil {
+		defer t.onFlush()()
+	}
 	if _, err := t.f.WriteAt(t.sectors, at); err != nil {
 		return err
 	}
-	begun := time.Now()
 	if err := disk.SyncData(t.f); err != nil {
 		return err
-	}
-	if t.onFlush != nil {
-		t.onFlush(time.Since(begun))
 	}
 	t.current.end += size
 	t.current.batch++

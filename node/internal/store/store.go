@@ -35,8 +35,9 @@ type Config struct {
 
 	// Fatal is called once if a disk operation fails or hangs after Attach. The process must then exit.
 	Fatal func(error)
-	// OnFlush, if set, is called with the duration of each fsync of the staging file.
-	OnFlush func(time.Duration)
+	// OnFlush, if set, is called before each append to the staging file, of which one runs at a time. The
+	// function that it returns is called when the entries are synced.
+	OnFlush func() (ended func())
 }
 
 // Store provides Raft's log store and stable store. After Attach, a disk error terminates the

@@ -210,13 +210,14 @@ func TestEntriesArePipelinedWhenTheNearFollowerIsDown(t *testing.T) {
 	})
 }
 
-// One follower that does not hear the leader cannot depose it.
+// One follower that does not hear the leader cannot depose it. If that lasts longer than here, the leader
+// hands over by itself, to a node that reaches both.
 func TestOneDeafFollowerCausesNoElection(t *testing.T) {
 	t.Parallel()
 	withLeader(t, 3, World, func(t *testing.T, c *Cluster) {
 		term := termOf(t, c, "n1")
 		repair := c.net.Cut("n1", "n2")
-		time.Sleep(10 * time.Second) // many election timeouts
+		time.Sleep(6 * time.Second) // several election timeouts
 		repair()
 		sendAt(t, c, "n2")
 		if now := termOf(t, c, "n1"); now != term {

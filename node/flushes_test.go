@@ -1,0 +1,36 @@
+package node
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// setAverage overwrites the moving average of the flush latency.
+func (f *flushStats) setAverage(average time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.average = average
+}
+
+func TestProbesSeeEndedAndRunningFlushes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var f flushStats
+		want := func(what string, latency time.Duration) {
+			t.Helper()
+			if got := f.takeLatest(); got != latency {
+				t.Errorf("%s: %v, want %v", what, got, latency)
+			}
+		}
+		for _, took := range []time.Duration{time.Second, 3 * time.Second} {
+			f.begin()
+			time.Sleep(took)
+			f.end()
+		}
+		want("two flushes", 2*time.Second)
+		want("an idle disk", 0)
+		f.begin()
+		time.Sleep(time.Minute)
+		want("a disk that hangs", time.Minute)
+	})
+}

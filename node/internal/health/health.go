@@ -1,0 +1,235 @@
+// Package health decides whether a node is sick, and whether another node should lead.
+//
+// Each node regularly times a linearizable read of its own, a probe. That read crosses all that a user's
+// request crosses: the node's processor, the way to the leader, the way of the log back, and the disk.
+// So no cause needs a detector of its own. The nodes exchange their results, and act only on a
+// difference. If all nodes are equally slow, nothing changes.
+//
+//   - A slow node is sick if most of the others are much faster. It steps aside: it sends its clients away,
+//     and hands over its leadership. It still votes, stores and answers.
+//   - A follower blames the leader if its probes wait for the leader, while it has good links to a majority.
+//     If a majority does so, one of them starts an election. The leader need not help.
+//   - A leader that cannot reach a voter hands over to one that reaches more.
+//
+// The package only decides. Package node runs the probes and acts on the [Verdict]. See docs/adr/0134.
+package health
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// Window is how many of the latest probes, and of the latest pings on each link, are considered.
+	Window = 12
+	// minProbes is how many probes it takes to find a node slow, and to trust one that is not.
+	minProbes = 3
+	// muchFaster is the factor by which other nodes must be faster before a slow one counts as sick.
+	muchFaster = 4
+
+	// convalescence is how long a node stays aside after the last sign of sickness. Without its clients, or
+	// while nobody writes, a sick node can look well.
+	convalescence = 30 * time.Second
+	// settleTime is the least time between two changes of the leader that this package asks for.
+	settleTime = time.Minute
+	// unreachableAfter is how long a near node may leave pings unanswered before it counts as unreachable.
+	unreachableAfter = 3 * time.Second
+	// bridgeAfter is how long another node must have reached more voters than the leader, before it takes
+	// over. When a node stops or comes back, the others do not all notice at the same moment.
+	bridgeAfter = 2 * unreachableAfter
+)
+
+// Report is what a node tells the others about its health, in the answer to a ping.
+type Report struct {
+	Delays Delays `json:"delays,omitzero"` // of its probes
+
+	// Serving says that it is neither sick nor about to stop.
+	Serving bool `json:"serving,omitempty"`
+	// Fit says that it is serving, and has made enough probes under its leader for Delays to mean something.
+	Fit bool `json:"fit,omitempty"`
+	// Settling says that it has recently helped to change the leader.
+	Settling bool `json:"settling,omitempty"`
+
+	Unreachable []string `json:"unreachable,omitempty"` // the nodes that do not answer its pings, sorted
+}
+
+// Situation is what a node currently knows about itself and its cluster.
+type Situation struct {
+	Leader    string // the leader's name; "" if none is known
+	Term      uint64
+	Voters    []string      // their names; they may include this node
+	Draining  bool          // this node is about to stop
+	RoundTrip time.Duration // to the farthest node; 0 on a LAN
+}
+
+// Verdict says what a node should do. The zero value means that it should go on as it is.
+type Verdict struct {
+	Sick  Cause     // why the node should step aside; "" if it should not
+	Since time.Time // when it stepped aside
+
+	// Blamed is the name of the leader if this follower wants another one, and otherwise "".
+	Blamed string
+	// Successors are the voters to which this leader should hand over. It should stay if there are none.
+	Successors []string
+}
+
+// Monitor has the probes of one node and the reports of the others. It is safe for concurrent use.
+type Monitor struct {
+	self      string
+	baseLimit time.Duration
+
+	mu        sync.Mutex
+	situation Situation
+	probes    []*Probe // the oldest first; all began under the current or the last known leader
+	peers     map[string]*peer
+	verdict   Verdict
+
+	leader      string    // the last known leader
+	term        uint64    // its term
+	leaderSince time.Time // when it became known
+
+	slowSince  time.Time // since when the probes have exceeded the limit; zero if they do not
+	sickUntil  time.Time
+	catchingUp bool // the node has started or was cut off, and no probe has been prompt since
+
+	unwanted    string    // the leader that this node is trying to replace, or ""
+	replacedAt  time.Time // when that last succeeded
+	bridgeSince time.Time // since when another node has reached more voters than this leader; zero if none does
+}
+
+// peer is what a node knows about another one.
+type peer struct {
+	report  Report
+	heard   time.Time       // when the report arrived; zero if none has
+	tracked time.Time       // when the first ping was sent
+	pings   []time.Duration // by how much the latest pings have exceeded the usual round trip
+}
+
+// NewMonitor returns the Monitor of the node with the name self. limit is the mean delay from which a node
+// on a LAN counts as slow.
+func NewMonitor(self string, limit time.Duration) *Monitor {
+	return &Monitor{self: self, baseLimit: limit, peers: make(map[string]*peer), catchingUp: true}
+}
+
+// BeginProbe adds a probe that should have begun at the time due. flush is how long the disk has taken for
+// an entry since the previous probe, or 0 if it had nothing to do.
+func (m *Monitor) BeginProbe(due time.Time, flush time.Duration) *Probe {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	p := &Probe{due: due, begun: time.Now(), flush: flush}
+	m.probes = appendToWindow(m.probes, p)
+	return p
+}
+
+func appendToWindow[T any](window []T, newest T) []T {
+	return append(window[max(len(window)+1-Window, 0):], newest)
+}
+
+// Track adds a node that this one pings. Call Forget when the node has left the cluster.
+func (m *Monitor) Track(name string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.peers[name] = &peer{tracked: time.Now()}
+}
+
+// Forget removes a node that was added by Track.
+func (m *Monitor) Forget(name string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.peers, name)
+}
+
+// Record stores the answer of a tracked node to a ping, which has taken delay longer than usual.
+func (m *Monitor) Record(name string, report Report, delay time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	p := m.peers[name]
+	p.report, p.heard, p.pings = report, time.Now(), appendToWindow(p.pings, delay)
+}
+
+// Report returns this node's report for the others.
+func (m *Monitor) Report() Report {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := time.Now()
+	serving := m.verdict.Sick == "" && !m.situation.Draining
+	return Report{
+		Delays:      summarize(delaysOf(m.samples(now))),
+		Serving:     serving,
+		Fit:         serving && m.situation.Leader != "" && len(m.probes) >= minProbes,
+		Settling:    now.Sub(m.replacedAt) < settleTime,
+		Unreachable: m.unreachable(now),
+	}
+}
+
+// Verdict returns the result of the last Update.
+func (m *Monitor) Verdict() Verdict {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.verdict
+}
+
+// Suspicious reports whether one of the latest probes was late. The node should then ask the others more often.
+func (m *Monitor) Suspicious() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return summarize(delaysOf(m.samples(time.Now()))).Worst >= m.limit()
+}
+
+// StandsAside reports whether a node, which may be this one, is known to be sick or about to stop.
+func (m *Monitor) StandsAside(name string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if name == m.self {
+		return m.verdict.Sick != "" || m.situation.Draining
+	}
+	p := m.peers[name]
+	return p != nil && !p.heard.IsZero() && !p.report.Serving
+}
+
+// limit is the mean delay from which this node is slow. Clients that leave it may have to go to a far node,
+// which must be worth the longer way.
+func (m *Monitor) limit() time.Duration { return m.baseLimit + m.situation.RoundTrip }
+
+// samples returns the state of the probes, the oldest first.
+func (m *Monitor) samples(now time.Time) []sample {
+	samples := make([]sample, len(m.probes))
+	for i, p := range m.probes {
+		samples[i] = p.sample(now, 2*m.situation.RoundTrip) // to the leader, and from there to a majority
+	}
+	return samples
+}
+
+func delaysOf(samples []sample) []time.Duration {
+	delays := make([]time.Duration, len(samples))
+	for i, s := range samples {
+		delays[i] = s.delay
+	}
+	return delays
+}
+
+// isRecent reports whether a node that was heard at the given time still counts as reachable.
+func (m *Monitor) isRecent(heard, now time.Time) bool {
+	return now.Sub(heard) < unreachableAfter+4*m.situation.RoundTrip
+}
+
+// unreachable returns the sorted names of the nodes that have not answered for some seconds.
+func (m *Monitor) unreachable(now time.Time) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(m.peers)), func(name string) bool {
+		return m.isRecent(m.peers[name].heard, now) || m.isRecent(m.peers[name].tracked, now)
+	})
+}
+
+// answeringVoters returns the names of the other voters that have answered recently, and for which ok is true.
+func (m *Monitor) answeringVoters(now time.Time, ok func(*peer) bool) (names []string) {
+	for _, name := range m.situation.Voters {
+		if p := m.peers[name]; p != nil && m.isRecent(p.heard, now) && ok(p) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+func (m *Monitor) majority() int { return len(m.situation.Voters)/2 + 1 }
