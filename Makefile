@@ -121,7 +121,7 @@ model-urgent: ## search 2,000 random schedules for an urgent message that ends i
 
 # ROW is an alias of SCENARIO.
 .PHONY: matrix
-matrix: ## each scenario of the fault matrix once; SCENARIO=names with commas (SCENARIO=list lists them), RUNS=n, SEED=n, LONG=1, KEEP=directory, ATTACK=name
+matrix: ## each scenario of the fault matrix once; SCENARIO=names or patterns, with commas (SCENARIO=list lists them), RUNS=n, SEED=n, LONG=1, KEEP=directory, ATTACK=name
 	cd test/matrix && $(GO) test -run '^TestMatrix$$' -count=1 -timeout 0 -scenario '$(or $(SCENARIO),$(ROW),all)' -runs $(RUNS) -seed $(SEED) $(if $(LONG),-long) $(if $(ATTACK),-attack $(ATTACK)) $(if $(KEEP),-keep $(KEEP))
 
 .PHONY: soak

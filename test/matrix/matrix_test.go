@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -20,7 +21,7 @@ import (
 
 // The flags of TestMatrix. make matrix sets them.
 var (
-	scenarioFlag = flag.String("scenario", "", "comma-separated scenarios to run; all: every one; list: only print them; empty: the quick sample")
+	scenarioFlag = flag.String("scenario", "", "comma-separated scenarios to run, in which * matches anything; all: every one; list: only print them; empty: the quick sample")
 	runsFlag     = flag.Int("runs", 1, "how often each scenario runs")
 	seedFlag     = flag.Uint64("seed", 0, "seed of a scenario's first run, the others follow; 0: a random one, but 1 in the quick sample")
 	keepFlag     = flag.String("keep", "", "directory for the data and logs of failed runs; empty: the temporary directory")
@@ -49,7 +50,7 @@ func allScenarios() []scenario {
 	return slices.Concat(
 		processScenarios(), powerScenarios(), diskScenarios(), damageScenarios(), restoreScenarios(), fileScenarios(),
 		networkScenarios(), proxyScenarios(), resourceScenarios(), clockScenarios(), attackerScenarios(), ircScenarios(),
-		farScenarios(), aloneScenarios(), upgradeScenarios(), yearScenarios(), composeScenarios(),
+		sickScenarios(), farScenarios(), aloneScenarios(), upgradeScenarios(), yearScenarios(), composeScenarios(),
 	)
 }
 
@@ -166,12 +167,15 @@ func chosenScenarios(t *testing.T) []scenario {
 		return scenarios
 	}
 	var chosen []scenario
-	for name := range strings.SplitSeq(*scenarioFlag, ",") {
-		i := slices.IndexFunc(scenarios, func(r scenario) bool { return r.name == name })
-		if i < 0 {
-			t.Fatalf("there is no scenario %q", name)
+	for pattern := range strings.SplitSeq(*scenarioFlag, ",") {
+		matching := slices.DeleteFunc(slices.Clone(scenarios), func(r scenario) bool {
+			matches, _ := path.Match(pattern, r.name) // a malformed pattern matches nothing
+			return !matches
+		})
+		if len(matching) == 0 {
+			t.Fatalf("there is no scenario %q", pattern)
 		}
-		chosen = append(chosen, scenarios[i])
+		chosen = append(chosen, matching...)
 	}
 	return chosen
 }

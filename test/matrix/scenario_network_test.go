@@ -83,10 +83,11 @@ func networkScenarios() []scenario {
 		{
 			name: "net-readers",
 			fault: "the leader, and then a follower in both directions and in each, is cut off from the other nodes, " +
-				"not from its readers",
+				"not from its readers; then a follower with readers gets a slow disk",
 			expect: "within 8 s, the Go client and the web client continue at another node, and gRPC and JSON streams " +
-				"end with UNAVAILABLE; IRC clients stay connected",
-			run: cutReaders,
+				"end with UNAVAILABLE; IRC clients get a notice and stay connected; the web client names the sick node",
+			needs: []requirement{needFUSE},
+			run:   cutReaders,
 		},
 		{
 			name:   "net-loss-10",
@@ -112,7 +113,7 @@ func networkScenarios() []scenario {
 		},
 	}
 	for i := range scenarios {
-		scenarios[i].needs = []requirement{needNetwork}
+		scenarios[i].needs = append(scenarios[i].needs, needNetwork)
 	}
 	return scenarios
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/parley-chat/parley/internal/wait"
 	"github.com/parley-chat/parley/test/internal/harness"
 	"github.com/parley-chat/parley/test/internal/webclient"
+	"github.com/parley-chat/parley/test/lab/faultfs"
 	"github.com/parley-chat/parley/test/lab/netns"
 )
 
@@ -43,9 +44,9 @@ type readers struct {
 }
 
 // cutReaders cuts off a node that has readers, four times: the leader, and a follower in both directions and
-// in each.
+// in each. In a fifth round, the node has a slow disk instead.
 func cutReaders(e *env) {
-	n := startNet(e, setup{rate: 20, prepare: func(c *local.Cluster) {
+	n := startNet(e, setup{rate: 20, faultyDisks: true, prepare: func(c *local.Cluster) {
 		for _, node := range c.Nodes() {
 			host, _, _ := net.SplitHostPort(node.Client)
 			node.IRC = net.JoinHostPort(host, "6667")
@@ -59,7 +60,7 @@ func cutReaders(e *env) {
 		return name
 	}
 	writer := member("writer")
-	for i, how := range []string{"leader", "follower", "follower mute", "follower deaf"} {
+	for i, how := range []string{"leader", "follower", "follower mute", "follower deaf", "slow disk"} {
 		node := e.leader()
 		if i > 0 {
 			node = e.follower()
@@ -75,22 +76,35 @@ func cutReaders(e *env) {
 		harness.MustDo(e.T, s, parley.Send{From: writer, To: "#lobby", Body: before})
 		r.want(wait.Timeout, map[string]string{"client": before, "page": before, "grpc": before, "json": before, "irc": before})
 
-		faults := netns.Split([]string{node.Name}, nodeNames(harness.OtherNodes(e.Cluster, node)))
-		faults = slices.DeleteFunc(faults, func(f netns.Fault) bool {
-			return how == "follower mute" && f.From != node.Name || how == "follower deaf" && f.To != node.Name
-		})
-		e.cut(n, how+" with readers", faults...)
+		notices := r.disturb(n, how)
 		began := time.Now()
 		harness.MustDo(e.T, s, parley.Send{From: writer, To: "#lobby", Body: after})
 		ended := codes.Unavailable.String()
 		r.want(time.Until(began.Add(readerFailoverLimit)), map[string]string{"client": after, "page": after, "grpc": ended, "json": ended})
 		e.remarks = append(e.remarks, fmt.Sprintf("%s: %v", how, time.Since(began).Round(10*time.Millisecond)))
-		r.want(wait.Timeout, map[string]string{"irc": "lost the other nodes"})
+		r.want(wait.Timeout, notices)
+		e.disks[node].Set(faultfs.Trouble{})
 		e.heal(n)
 		r.want(wait.Timeout, map[string]string{"irc": after})
 		cancel()
 		e.awaitReady()
 	}
+}
+
+// disturb begins a fault at the readers' node. It returns what the readers must be told, by protocol.
+func (r *readers) disturb(n *netns.Net, how string) (notices map[string]string) {
+	name := r.node.Name
+	if how == "slow disk" {
+		r.fault("slow disk with readers", "%s", name)
+		r.disks[r.node].Set(faultfs.Trouble{On: faultfs.Syncs, Delay: 3 * time.Second})
+		return map[string]string{"irc": "much slower than the others", "page": name + " sick"}
+	}
+	faults := netns.Split([]string{name}, nodeNames(harness.OtherNodes(r.Cluster, r.node)))
+	faults = slices.DeleteFunc(faults, func(f netns.Fault) bool {
+		return how == "follower mute" && f.From != name || how == "follower deaf" && f.To != name
+	})
+	r.cut(n, how+" with readers", faults...)
+	return map[string]string{"irc": "lost the other nodes"}
 }
 
 // want waits until each reader has got its text.
@@ -192,10 +206,15 @@ func (r *readers) webClient(ctx context.Context, browser context.Context, user s
 	go func() {
 		defer chromedp.Cancel(p.Ctx) // the check of the descriptors sees it
 
+		status := ""
 		for shown := 0; ctx.Err() == nil; time.Sleep(50 * time.Millisecond) { // between polls
 			messages := p.Messages()
 			for ; shown < len(messages); shown++ {
 				r.got <- "page " + messages[shown]
+			}
+			if now := strings.Join(p.Texts(".say"), " "); now != status {
+				status = now
+				r.got <- "page " + status
 			}
 		}
 	}()

@@ -140,9 +140,12 @@ func (p Tab) TypeLine(text string) {
 }
 
 // Messages returns the texts of the shown messages, except those that are still being sent.
-func (p Tab) Messages() []string {
+func (p Tab) Messages() []string { return p.Texts("#log .msg:not(.sending) .text") }
+
+// Texts returns the texts of the elements that a CSS selector matches.
+func (p Tab) Texts(selector string) []string {
 	texts, err := chromedp.Run(p.Ctx, chromedp.Evaluate[[]string](
-		`[...document.querySelectorAll('#log .msg:not(.sending) .text')].map(text => text.textContent)`))
+		fmt.Sprintf(`[...document.querySelectorAll(%q)].map(element => element.textContent)`, selector)))
 	if err != nil {
 		p.T.Error(err)
 	}
