@@ -9,10 +9,8 @@ import (
 	"io"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/parley-chat/parley/test/lab/netns"
@@ -20,9 +18,9 @@ import (
 
 // farSettings are the values of the flags of `bench far`.
 type farSettings struct {
-	dir, parley, logs string
-	systemIDs, rowIDs string
-	trips, joinTrips  roundTrips
+	labSettings
+	rowIDs           string
+	trips, joinTrips roundTrips
 
 	busyFor, sendersFor  time.Duration
 	withoutFor, lossyFor time.Duration
@@ -36,10 +34,7 @@ func parseFarFlags(args []string, stderr io.Writer) (farSettings, error) {
 	f := flag.NewFlagSet("bench far", flag.ContinueOnError)
 	f.SetOutput(stderr)
 	f.StringVar(&s.rowIDs, "rows", "", "measure only these `rows`: without,lossy,send,read,senders,failover,join,upload")
-	f.StringVar(&s.systemIDs, "systems", "", "measure only these `systems`: parley,etcd,nats")
-	f.StringVar(&s.parley, "parley", "", "parley `binaries` to measure, with commas (default: build this source)")
-	f.StringVar(&s.dir, "dir", "/dev/shm", "`directory` for the servers' data")
-	f.StringVar(&s.logs, "logs", "", "`directory` that gets the servers' logs (default: they are deleted)")
+	s.defineFlags(f)
 	f.Var(&s.trips, "rtt", "round `trips` n1-n2,n1-n3,n2-n3 in ms")
 	f.Var(&s.joinTrips, "join-rtt", "round `trips` for the row join")
 	f.DurationVar(&s.withoutFor, "without-for", time.Minute, "`time` to measure the row without")
@@ -68,10 +63,9 @@ func parseFarFlags(args []string, stderr io.Writer) (farSettings, error) {
 // farRun is one run of `bench far`.
 type farRun struct {
 	farSettings
-	systems  []farSystem
-	rows     []farRow
-	table    *farTable
-	progress *progress
+	*lab
+	rows  []farRow
+	table *farTable
 }
 
 // runFar compares the systems over long lines, and prints the table. README.md describes the method.
@@ -87,35 +81,18 @@ func runFar(ctx context.Context, args []string, stdout, stderr io.Writer) (err e
 	if err := checkWAN(); err != nil {
 		return err
 	}
-	place := r.dir
-	if r.dir, err = os.MkdirTemp(place, "parley-far-"); err != nil {
-		return fmt.Errorf("%w; choose another directory with -dir", err)
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(r.dir)) }()
-	r.progress = &progress{out: stderr, began: time.Now()}
-	if r.parley == "" {
-		r.progress.printf("building parley")
-		if r.parley, err = buildParley(ctx, r.dir); err != nil {
-			return err
-		}
-	}
-	all := farSystems(strings.Split(r.parley, ","))
-	if r.systems, err = choose(all, r.systemIDs, func(s farSystem) string { return s.id }); err != nil {
+	if r.lab, err = openLab(ctx, r.labSettings, stderr); err != nil {
 		return err
 	}
-	if err := raisePriority(); err != nil {
-		r.progress.printf("other programs can disturb the measurement: raising the priority: %v", err)
-	}
-	restore := raiseSessionPriority()
-	defer restore()
+	defer func() { err = errors.Join(err, r.lab.close()) }()
 	r.table = newFarTable(r.rows, r.systems)
 	cpu := startCPUMeter()
 	err = r.measureAll(ctx)
 	fmt.Fprintf(stdout, "\nRound trips: %s. n1 leads. A client is beside each node.\n", r.trips.describe())
-	if place == "/dev/shm" {
+	if r.dir == "/dev/shm" {
 		fmt.Fprintln(stdout, "The data is in memory (/dev/shm): a real disk adds its sync to each write.")
 	} else {
-		fmt.Fprintf(stdout, "The data is in %s.\n", place)
+		fmt.Fprintf(stdout, "The data is in %s.\n", r.dir)
 	}
 	fmt.Fprintf(stdout, "\n%v\n%v", r.table, cpu)
 	return err
@@ -131,36 +108,6 @@ func checkWAN() error {
 		return fmt.Errorf("long lines need Linux, /dev/net/tun, iproute2 and util-linux: %w", err)
 	}
 	return w.Close()
-}
-
-const niceness = -15
-
-// raisePriority lets this process, which carries the packets, and the servers that it starts run
-// before other programs. Linux has a priority for each thread, which new threads and children inherit.
-func raisePriority() error {
-	threads, err := os.ReadDir("/proc/self/task")
-	if err != nil {
-		return err
-	}
-	for _, thread := range threads {
-		id, _ := strconv.Atoi(thread.Name())
-		if err := syscall.Setpriority(syscall.PRIO_PROCESS, id, niceness); err != nil && !errors.Is(err, syscall.ESRCH) {
-			return err
-		}
-	}
-	return nil
-}
-
-// raiseSessionPriority does the same for this terminal's session, until restore is called. With
-// autogroups (see sched(7)), a thread's priority counts only against those of its own session.
-func raiseSessionPriority() (restore func()) {
-	const file = "/proc/self/autogroup"
-	group, _ := os.ReadFile(file)
-	_, before, ok := strings.Cut(string(group), " nice ")
-	if !ok || os.WriteFile(file, []byte(strconv.Itoa(niceness)), 0) != nil {
-		return func() {} // no autogroups, or no right to it, which raisePriority has reported
-	}
-	return func() { _ = os.WriteFile(file, []byte(before), 0) }
 }
 
 // measureAll runs the experiments that the chosen rows need. Those that mostly wait run at the same
@@ -203,7 +150,7 @@ func (r *farRun) measure(ctx context.Context, sys farSystem, x experiment) error
 	task := sys.name + ", " + x.name
 	defer r.progress.begin(task)()
 	logf := func(format string, args ...any) { r.progress.printf("%s: %s", task, fmt.Sprintf(format, args...)) }
-	c, err := startFarCluster(ctx, sys, r.farSettings, x.lines(r.farSettings), logf)
+	c, err := startFarCluster(ctx, sys, r.workDir, r.logs, x.lines(r.farSettings), logf)
 	if err != nil {
 		logf("FAILED: %v", err)
 		return err
@@ -220,52 +167,4 @@ func (r *farRun) measure(ctx context.Context, sys farSystem, x experiment) error
 		logf("FAILED: %v", err)
 	}
 	return errors.Join(err, c.close(r.logs, task))
-}
-
-// progress tells what a long run is doing. It is safe for concurrent use.
-type progress struct {
-	out   io.Writer
-	began time.Time
-
-	mu      sync.Mutex
-	running []string
-}
-
-func (p *progress) printf(format string, args ...any) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	seconds := int(time.Since(p.began).Seconds())
-	fmt.Fprintf(p.out, "%2d:%02d %s\n", seconds/60, seconds%60, fmt.Sprintf(format, args...))
-}
-
-// begin announces a task, and lists it as running until end is called.
-func (p *progress) begin(task string) (end func()) {
-	p.printf("%s: starting", task)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.running = append(p.running, task)
-	return func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.running = slices.DeleteFunc(p.running, func(t string) bool { return t == task })
-	}
-}
-
-// startReminders prints the running tasks once a minute, until stop is called.
-func (p *progress) startReminders() (stop func()) {
-	stopped := make(chan struct{})
-	go func() {
-		for {
-			select {
-			case <-stopped:
-				return
-			case <-time.After(time.Minute):
-			}
-			p.mu.Lock()
-			running := strings.Join(p.running, "; ")
-			p.mu.Unlock()
-			p.printf("running: %s", running)
-		}
-	}()
-	return func() { close(stopped) }
 }

@@ -15,7 +15,8 @@ type farSystem struct {
 	id, name string
 	binary   string   // executable of its servers; if empty, this binary runs them
 	args     []string // further flags of its servers
-	connect  func(node *local.Node, dial dialFunc) (farClient, error)
+	// connect returns a client that knows these nodes. If there are several, the library chooses among them.
+	connect func(dial dialFunc, nodes ...*local.Node) (farClient, error)
 }
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -27,7 +28,9 @@ func farSystems(binaries []string) (systems []farSystem) {
 		if len(binaries) > 1 {
 			s.name += " " + filepath.Clean(binary)
 		}
-		s.connect = func(node *local.Node, dial dialFunc) (farClient, error) { return connectFarParley(binary, node, dial) }
+		s.connect = func(dial dialFunc, nodes ...*local.Node) (farClient, error) {
+			return connectFarParley(binary, dial, nodes...)
+		}
 		systems = append(systems, s)
 	}
 	return append(systems,
@@ -42,8 +45,8 @@ const (
 	bulkRoom = "bulk" // is only written to
 )
 
-// farClient uses one node of a system, through the system's own client library. It is safe for
-// concurrent use.
+// farClient uses a system through its own client library. "The node" is the first one that it was
+// given, and usually the only one. It is safe for concurrent use.
 type farClient interface {
 	// prepare creates the rooms, and a first message in chatRoom. It may be repeated.
 	prepare(ctx context.Context) error

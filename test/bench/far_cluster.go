@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -87,26 +86,22 @@ func lossyLines(s farSettings) lines { return lines{trips: s.trips, loss: 0.01, 
 
 // farCluster is a running cluster of a system in a network of its own, with a client beside each node.
 type farCluster struct {
-	*local.Cluster
-	farSystem
+	labCluster
 	wan     *netns.WAN
-	earlier netns.Traffic // what was sent before the last setLines
-	dir     string
+	earlier netns.Traffic                    // what was sent before the last setLines
 	logf    func(format string, args ...any) // reports progress
-	clients []farClient                      // one beside each initial node
 	formed  bool                             // the initial nodes have formed the cluster
-	opened  []farClient                      // all that close must close
 }
 
 // startFarCluster starts three nodes, and returns when n1 leads and each client has sent a message.
 func startFarCluster(
-	ctx context.Context, sys farSystem, s farSettings, l lines, logf func(string, ...any),
+	ctx context.Context, sys farSystem, workDir, logDir string, l lines, logf func(string, ...any),
 ) (*farCluster, error) {
-	dir, err := os.MkdirTemp(s.dir, "")
+	dir, err := os.MkdirTemp(workDir, "")
 	if err != nil {
 		return nil, err
 	}
-	c := &farCluster{farSystem: sys, dir: dir, logf: logf}
+	c := &farCluster{labCluster: labCluster{farSystem: sys, dir: dir}, logf: logf}
 	if c.wan, err = netns.NewWAN(farHosts...); err != nil {
 		return nil, err
 	}
@@ -126,7 +121,7 @@ func startFarCluster(
 		err = c.settle(ctx)
 	}
 	if err != nil {
-		return nil, errors.Join(err, c.close(s.logs, sys.name+", start"))
+		return nil, errors.Join(err, c.close(logDir, sys.name+", start"))
 	}
 	return c, nil
 }
@@ -184,12 +179,7 @@ func (c *farCluster) newClient(i int) (farClient, error) {
 		}
 		return c.dialLocally(ctx, network, addr)
 	}
-	cl, err := c.connect(node, dial)
-	if err != nil {
-		return nil, fmt.Errorf("connecting to %s: %w", node.Name, err)
-	}
-	c.opened = append(c.opened, cl)
-	return cl, nil
+	return c.openClient(dial, node)
 }
 
 func (c *farCluster) setLines(l lines) {
@@ -233,32 +223,6 @@ func (c *farCluster) settle(ctx context.Context) error {
 	return nil
 }
 
-// awaitLeader waits until one of the nodes leads in the highest term that they know.
-func (c *farCluster) awaitLeader(ctx context.Context, nodes []int) (leader int, term uint64, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("none within a minute"))
-	defer cancel()
-	err = retry(ctx, "looking for the leader", func(ctx context.Context) error {
-		leader, term = -1, 0
-		for _, i := range nodes {
-			state, err := c.clients[i].state(ctx)
-			if err != nil {
-				return err
-			}
-			if state.Term > term {
-				leader, term = -1, state.Term
-			}
-			if state.Leads && state.Term == term {
-				leader = i
-			}
-		}
-		if leader < 0 {
-			return errors.New("no node leads")
-		}
-		return nil
-	})
-	return leader, term, err
-}
-
 // countPackets returns the number of packets that all hosts have sent, and how many of them were late.
 func (c *farCluster) countPackets() (sum netns.Traffic) {
 	for _, host := range farHosts {
@@ -275,40 +239,7 @@ func (c *farCluster) latePackets() float64 {
 	return float64(now.Late-c.earlier.Late) / float64(max(now.Packets-c.earlier.Packets, 1))
 }
 
-// close stops the clients and nodes, and deletes their data. If logDir is set, it first copies the
-// nodes' logs there, under names that begin with label.
+// close removes the cluster and its network. The arguments are those of [labCluster.close].
 func (c *farCluster) close(logDir, label string) error {
-	for _, cl := range c.opened {
-		cl.close()
-	}
-	c.Close()
-	errs := []error{c.wan.Close()}
-	if logDir != "" {
-		errs = append(errs, os.MkdirAll(logDir, 0o755))
-		prefix := strings.NewReplacer(", ", "-", " ", "-", "/", "_").Replace(label)
-		for _, node := range c.Nodes() {
-			if log, err := os.ReadFile(node.Log); err == nil { // n4 may have none
-				errs = append(errs, os.WriteFile(filepath.Join(logDir, prefix+"-"+node.Name+".log"), log, 0o644))
-			}
-		}
-	}
-	return errors.Join(append(errs, os.RemoveAll(c.dir))...)
-}
-
-// attemptTimeout limits one attempt at a step that is not measured.
-const attemptTimeout = 10 * time.Second
-
-// retry calls f until it succeeds or ctx is done. what describes f in the error.
-func retry(ctx context.Context, what string, f func(context.Context) error) error {
-	for {
-		attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
-		err := f(attempt)
-		cancel()
-		if err == nil {
-			return nil
-		}
-		if !pause.For(ctx, 100*time.Millisecond) {
-			return fmt.Errorf("%s: %w: %w", what, context.Cause(ctx), err)
-		}
-	}
+	return errors.Join(c.labCluster.close(logDir, label), c.wan.Close())
 }

@@ -23,17 +23,17 @@ type farEtcd struct {
 
 const etcdFirstKey = chatRoom + "/first"
 
-func connectFarEtcd(node *local.Node, dial dialFunc) (farClient, error) {
+func connectFarEtcd(dial dialFunc, nodes ...*local.Node) (farClient, error) {
 	dialer := grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 		return dial(ctx, "tcp", addr)
 	})
 	c, err := clientv3.New(clientv3.Config{
-		Endpoints: []string{node.Client}, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{dialer},
+		Endpoints: addresses(nodes), Logger: zap.NewNop(), DialOptions: []grpc.DialOption{dialer},
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &farEtcd{node: node, client: c, id: etcdClients.Add(1)}, nil
+	return &farEtcd{node: nodes[0], client: c, id: etcdClients.Add(1)}, nil
 }
 
 func (e *farEtcd) prepare(ctx context.Context) error {

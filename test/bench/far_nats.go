@@ -28,14 +28,13 @@ func (d natsDialer) Dial(network, addr string) (net.Conn, error) {
 	return d(context.Background(), network, addr)
 }
 
-func connectFarNATS(node *local.Node, dial dialFunc) (farClient, error) {
-	conn, err := nats.Connect(node.Client, nats.SetCustomDialer(natsDialer(dial)), nats.IgnoreDiscoveredServers(),
-		nats.MaxReconnects(-1), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+func connectFarNATS(dial dialFunc, nodes ...*local.Node) (farClient, error) {
+	conn, err := natsConnect(nodes, nats.SetCustomDialer(natsDialer(dial)), nats.IgnoreDiscoveredServers())
 	if err != nil {
 		return nil, err
 	}
 	js, _ := jetstream.New(conn) // fails only for options
-	return &farNATS{node: node, conn: conn, js: js}, nil
+	return &farNATS{node: nodes[0], conn: conn, js: js}, nil
 }
 
 func (n *farNATS) configureStream(ctx context.Context, replicas int) error {

@@ -23,13 +23,13 @@ type farParley struct {
 	session *parley.Session
 }
 
-func connectFarParley(binary string, node *local.Node, dial dialFunc) (farClient, error) {
-	config := client.Config{Servers: []string{node.Client}, Any: true, Window: 4096, Dial: dial}
+func connectFarParley(binary string, dial dialFunc, nodes ...*local.Node) (farClient, error) {
+	config := client.Config{Servers: addresses(nodes), Any: len(nodes) == 1, Window: 4096, Dial: dial}
 	c, err := client.New(config)
 	if err != nil {
 		return nil, err
 	}
-	return &farParley{binary: binary, node: node, config: config, client: c, session: c.Session()}, nil
+	return &farParley{binary: binary, node: nodes[0], config: config, client: c, session: c.Session()}, nil
 }
 
 // outcomeOf turns a refusal into an error, too.

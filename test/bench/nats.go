@@ -83,9 +83,10 @@ const natsStream, natsPrefix = "MAIL", "mail."
 
 type natsDriver struct{}
 
-func natsConnect(nodes []*local.Node) (*nats.Conn, error) {
-	return nats.Connect(strings.Join(addresses(nodes), ","), nats.DontRandomize(), nats.MaxReconnects(-1),
+func natsConnect(nodes []*local.Node, options ...nats.Option) (*nats.Conn, error) {
+	options = append(options, nats.DontRandomize(), nats.MaxReconnects(-1),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})) // the default prints errors
+	return nats.Connect(strings.Join(addresses(nodes), ","), options...)
 }
 
 // findLeader returns the leader of the stream that stores the messages. It creates the stream.

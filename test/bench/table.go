@@ -50,12 +50,17 @@ func median(values []float64) string {
 	if len(values) == 0 {
 		return "–"
 	}
-	slices.Sort(values)
-	middle := (values[(len(values)-1)/2] + values[len(values)/2]) / 2
+	middle := sortedMedian(values)
 	if len(values) == 1 || math.IsNaN(middle) {
 		return number(middle)
 	}
 	return fmt.Sprintf("%s (%s–%s)", number(middle), number(values[0]), number(values[len(values)-1]))
+}
+
+// sortedMedian sorts values, which must not be empty, and returns their median.
+func sortedMedian(values []float64) float64 {
+	slices.Sort(values)
+	return (values[(len(values)-1)/2] + values[len(values)/2]) / 2
 }
 
 // number returns v with three digits or more; "–" if it was not measured.
