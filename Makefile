@@ -150,6 +150,10 @@ bench-peers: ## compare with NATS JetStream and etcd, in ten minutes on a quiet 
 bench-far: ## the same over long lines, as root, in a quarter of an hour; ROWS=, SYSTEMS=, BINARY=path, RTT=80,150,230, SHORT=1, FLAGS=-help
 	cd test/bench && $(GO) run -mod=mod . far -rows '$(ROWS)' -systems '$(SYSTEMS)' -parley '$(abspath $(BINARY))' $(if $(RTT),-rtt $(RTT) -join-rtt $(RTT)) $(if $(SHORT),-short) $(FLAGS)
 
+.PHONY: bench-gray
+bench-gray: ## compare with NATS JetStream and etcd while one node is sick, as root, in five minutes; ROWS=, SYSTEMS=, BINARY=path, RUNS=n, FLAGS=-help
+	cd test/bench && $(GO) run -mod=mod . gray -rows '$(ROWS)' -systems '$(SYSTEMS)' -parley '$(abspath $(BINARY))' -runs $(RUNS) $(FLAGS)
+
 .PHONY: bench-web
 bench-web: ## the web client beside that of the binary OTHER=path: a returning user, and 1,000 idle tabs; eight minutes
 	cd test/browser && $(GO) test -run '^TestCompareSpeed$$' -count=1 -timeout 30m -compare '$(abspath $(OTHER))'

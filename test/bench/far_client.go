@@ -10,13 +10,15 @@ import (
 	"github.com/parley-chat/parley/cmd/parley/local"
 )
 
-// farSystem is a system under comparison over long lines.
+// farSystem is a system under comparison in network namespaces.
 type farSystem struct {
 	id, name string
 	binary   string   // executable of its servers; if empty, this binary runs them
 	args     []string // further flags of its servers
 	// connect returns a client that knows these nodes. If there are several, the library chooses among them.
 	connect func(dial dialFunc, nodes ...*local.Node) (farClient, error)
+	// connectGray returns the client for a cluster whose rooms are prepared.
+	connectGray func(ctx context.Context, c *grayCluster) (grayClient, error)
 }
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -24,7 +26,7 @@ type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error
 // farSystems returns a system for each parley binary, and the others.
 func farSystems(binaries []string) (systems []farSystem) {
 	for _, binary := range binaries {
-		s := farSystem{id: "parley", name: "Parley", binary: binary}
+		s := farSystem{id: "parley", name: "Parley", binary: binary, connectGray: connectGrayParley}
 		if len(binaries) > 1 {
 			s.name += " " + filepath.Clean(binary)
 		}
@@ -34,8 +36,8 @@ func farSystems(binaries []string) (systems []farSystem) {
 		systems = append(systems, s)
 	}
 	return append(systems,
-		farSystem{id: "etcd", name: "etcd", args: []string{"--kind", "etcd"}, connect: connectFarEtcd},
-		farSystem{id: "nats", name: "NATS", args: []string{"--kind", "nats-always"}, connect: connectFarNATS},
+		farSystem{id: "etcd", name: "etcd", args: []string{"--kind", "etcd"}, connect: connectFarEtcd, connectGray: connectGrayEtcd},
+		farSystem{id: "nats", name: "NATS", args: []string{"--kind", "nats-always"}, connect: connectFarNATS, connectGray: connectGrayNATS},
 	)
 }
 

@@ -93,11 +93,7 @@ func (n *farNATS) watch(ctx context.Context, deliver func(string)) error {
 		if err != nil {
 			return err
 		}
-		info := consumer.CachedInfo()
-		if info.Cluster == nil || info.Cluster.Leader != n.node.Name {
-			return errors.Join(errors.New("it is on another node"), n.js.DeleteConsumer(ctx, natsStream, info.Name))
-		}
-		return nil
+		return n.requireLocal(ctx, consumer)
 	})
 	if err != nil {
 		return err
@@ -107,6 +103,15 @@ func (n *farNATS) watch(ctx context.Context, deliver func(string)) error {
 		return err
 	}
 	context.AfterFunc(ctx, consuming.Stop)
+	return nil
+}
+
+// requireLocal deletes a new consumer and returns an error, unless it is on this node.
+func (n *farNATS) requireLocal(ctx context.Context, consumer jetstream.Consumer) error {
+	info := consumer.CachedInfo()
+	if info.Cluster == nil || info.Cluster.Leader != n.node.Name {
+		return errors.Join(errors.New("it is on another node"), n.js.DeleteConsumer(ctx, natsStream, info.Name))
+	}
 	return nil
 }
 

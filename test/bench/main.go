@@ -1,6 +1,6 @@
 // Bench compares Parley with other systems that replicate messages, on this machine.
-// It prints one table. `bench far` compares them over long lines. See README.md and
-// docs/performance.md.
+// It prints one table. `bench far` compares them over long lines, and `bench gray` while one node is
+// sick. See README.md and docs/performance.md.
 //
 // Bench is a module of its own, so that the other systems do not become dependencies of Parley.
 package main
@@ -77,6 +77,9 @@ func parseFlags(args []string, stderr io.Writer) (settings, error) {
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err error) {
 	if len(args) > 0 && args[0] == "far" {
 		return runFar(ctx, args[1:], stdout, stderr)
+	}
+	if len(args) > 0 && args[0] == "gray" {
+		return runGray(ctx, args[1:], stdout, stderr)
 	}
 	s, err := parseFlags(args, stderr)
 	if err != nil {
