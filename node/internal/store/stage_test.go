@@ -332,6 +332,26 @@ func TestEveryByteOfASegment(t *testing.T) {
 	}
 }
 
+// A sector of zeros is detected, except in the last batch. There it looks like a torn write, and costs
+// only that batch. See "Promises" in docs/reliability.md.
+func TestZeroedSectorIsDetectedBeforeTheLastBatch(t *testing.T) {
+	s, dir := stagedLog(t, 1, 30)
+	lastBatch := int(s.log.stage.current.end)
+	appendEntries(t, s, 31, 60) // one batch of several sectors
+	b := image(t, s, dir)[stageFile]
+	for at := 0; at < used(b); at += sector {
+		bad := bytes.Clone(b)
+		clear(bad[at : at+sector])
+		entries, err := readSegment(nil, bad[:testSegment], 0, s.log.stage.current.cycle)
+		if at < lastBatch && !errors.Is(err, ErrDamaged) {
+			t.Errorf("the sector at byte %d: %d entries and %v, want ErrDamaged", at, len(entries), err)
+		}
+		if at >= lastBatch && (err != nil || len(entries) != 30) {
+			t.Errorf("the sector at byte %d, in the last batch: %d entries and %v, want 30", at, len(entries), err)
+		}
+	}
+}
+
 // torn simulates a torn write: it returns a file with a random subset of the new sectors.
 func torn(before, after []byte) []byte {
 	b := bytes.Clone(before)
