@@ -19,6 +19,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -51,7 +52,8 @@ type Config struct {
 	// MayVote returns an error if a candidate whose log ends with last must not get a vote in the given
 	// term. It is also asked when this server is the candidate. The term is 0 for a pre-vote.
 	MayVote func(term uint64, last store.EntryID) error
-	// Membership decides about candidates that are no voters in this node's log.
+	// Membership decides about candidates that are no voters in this node's log, and tells which servers
+	// can be forgotten.
 	Membership Membership
 	// OnOldCopy is called when a follower has lost committed entries: it had acknowledged the log up
 	// to index had, and now its log ends at index has.
@@ -123,9 +125,25 @@ type follower struct {
 // follower returns the state for a server. t.mu must be held.
 func (t *Transport) follower(id raft.ServerID) *follower {
 	if t.followers[id] == nil {
+		t.forgetFormerServers()
 		t.followers[id] = new(follower)
 	}
 	return t.followers[id]
+}
+
+// forgetFormerServers deletes the state of the servers that have left the cluster. A node that is replaced
+// gets a new server ID, so each replacement would otherwise leave an entry behind. t.mu must be held.
+func (t *Transport) forgetFormerServers() {
+	if t.wanted.Load() == nil { // Raft may send before the node has finished starting it
+		return
+	}
+	servers := t.cfg.Membership.Servers()
+	for id := range t.followers {
+		if !slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id }) {
+			delete(t.followers, id)
+			t.schedule.forget(id)
+		}
+	}
 }
 
 var (

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -539,5 +540,36 @@ func TestSnapshotCountsOnceItsTransferHasBegun(t *testing.T) {
 		if err == nil || counted.Load() != c.want {
 			t.Errorf("to %s: %d snapshots were counted, want %d; the error is %v", c.target, counted.Load(), c.want, err)
 		}
+	}
+}
+
+// A node gets a new server ID each time it is replaced. The state of its predecessors must not pile up.
+func TestReplacedServersAreForgotten(t *testing.T) {
+	_, inner := raft.NewInmemTransport("a")
+	var members fixedMembership
+	cfg := config(inner, "server-a")
+	cfg.Membership = &members
+	leader, err := New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	leader.SetWanted(func(uint64, raft.ServerID) bool { return true })
+	answerHeartbeat := func(id raft.ServerID) {
+		now := time.Now()
+		leader.schedule.sent(id, now, now, nil)
+		leader.recordContact(id)
+	}
+	members = fixedMembership{{ID: "server-a"}, {ID: "stays"}}
+	answerHeartbeat("stays")
+	for _, id := range []raft.ServerID{"first", "second", "third"} {
+		members = append(members[:2], raft.Server{ID: id})
+		answerHeartbeat(id)
+	}
+	want := []raft.ServerID{"stays", "third"}
+	if got := slices.Sorted(maps.Keys(leader.followers)); !slices.Equal(got, want) {
+		t.Errorf("the followers are %v, want %v", got, want)
+	}
+	if got := slices.Sorted(maps.Keys(leader.schedule.last)); !slices.Equal(got, want) {
+		t.Errorf("the schedule has %v, want %v", got, want)
 	}
 }

@@ -50,3 +50,10 @@ func (s *schedule) sent(id raft.ServerID, begun, now time.Time, err error) {
 	}
 	s.last[id] = begun
 }
+
+// forget deletes what is known about a server.
+func (s *schedule) forget(id raft.ServerID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.last, id)
+}
