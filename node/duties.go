@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -221,6 +222,10 @@ func (n *Node) onInstall(id raft.ServerID) {
 		a.installs = make(map[raft.ServerID][]time.Time)
 	}
 	now := time.Now()
+	// A replaced server never needs another snapshot, so its entry must expire here, too.
+	maps.DeleteFunc(a.installs, func(_ raft.ServerID, sent []time.Time) bool {
+		return now.Sub(sent[len(sent)-1]) > installsWithin
+	})
 	recent := slices.DeleteFunc(a.installs[id], func(t time.Time) bool { return now.Sub(t) > installsWithin })
 	recent = append(recent, now)
 	a.installs[id] = recent

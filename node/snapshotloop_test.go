@@ -1,9 +1,11 @@
 package node
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -77,5 +79,20 @@ func TestRepeatedSnapshotsAreAWarning(t *testing.T) {
 		if warns := slices.ContainsFunc(leader.warnings(), namesFollower); warns != (sent == installsAlarm) {
 			t.Errorf("after %d snapshots, the warnings are %v", sent, leader.warnings())
 		}
+	}
+}
+
+func TestOldSnapshotsAreForgotten(t *testing.T) {
+	t.Parallel()
+	n := &Node{metrics: newMetrics(nil)}
+	longAgo := time.Now().Add(-2 * installsWithin)
+	n.snapshotAlarm.installs = map[raft.ServerID][]time.Time{
+		"replaced": {longAgo},
+		"lagging":  {longAgo, time.Now()},
+	}
+	n.onInstall("new")
+	got := slices.Sorted(maps.Keys(n.snapshotAlarm.installs))
+	if want := []raft.ServerID{"lagging", "new"}; !slices.Equal(got, want) {
+		t.Errorf("it remembers snapshots for %v, want %v", got, want)
 	}
 }
