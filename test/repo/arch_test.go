@@ -42,9 +42,9 @@ func depthOf(name string) int {
 // never what is behind the Service.
 func gateways() map[string][]string {
 	return map[string][]string{
-		"transport/classic": {"api/parley", "transport", "wire", "internal/fair", "internal/pause"},
+		"transport/classic": {"api/parley", "transport", "wire", "internal/evict", "internal/fair", "internal/pause"},
 		"transport/framed":  {"api/parley", "transport", "wire", "wire/mux"},
-		"transport/rpc":     {"api/parley", "transport", "api/helloworld", "api/parley/v1", "internal/fair", "internal/pause", "internal/strutil", "internal/transcript"},
+		"transport/rpc":     {"api/parley", "transport", "api/helloworld", "api/parley/v1", "internal/evict", "internal/fair", "internal/pause", "internal/strutil", "internal/transcript"},
 		"transport/irc":     {"api/parley", "internal/name", "transport", "wire", "internal/fair", "internal/markup", "internal/pause", "internal/strutil"},
 		"transport/web":     {"api/parley", "internal/name", "transport", "transport/rpc", "api/parley/v1", "internal/fair", "internal/markup", "internal/progress", "internal/strutil", "web"},
 	}

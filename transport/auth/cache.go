@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/evict"
 )
 
 // loginCache holds the services of successful logins, because some clients send their password
@@ -47,11 +48,6 @@ func (lc *loginCache) add(c parley.Credentials, s *service) {
 	sum := lc.sum(c)
 	lc.mu.Lock()
 	defer lc.mu.Unlock()
-	for old := range lc.all { // when full, evict a random entry
-		if len(lc.all) < maxCachedLogins {
-			break
-		}
-		delete(lc.all, old)
-	}
+	lc.all = evict.Random(lc.all, maxCachedLogins)
 	lc.all[sum] = s
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/evict"
 )
 
 // passiveReaders limits redelivery to clients behind a proxy that only connect and read. They never send
@@ -46,11 +47,8 @@ func (l *passiveReaders) taken(user parley.Incarnation, id parley.MessageID) (re
 		read = e.next
 		e = passiveReader{next: e.last, since: time.Now(), last: e.last}
 	}
-	for other := range l.all { // random eviction, which only prolongs that user's redelivery
-		if known || len(l.all) < maxPassiveReaders {
-			break
-		}
-		delete(l.all, other)
+	if !known {
+		l.all = evict.Random(l.all, maxPassiveReaders) // that only prolongs the evicted user's redelivery
 	}
 	l.all[user] = e
 	return read

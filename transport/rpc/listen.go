@@ -6,6 +6,7 @@ import (
 
 	"github.com/parley-chat/parley/api/helloworld"
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/evict"
 )
 
 // listenCursor records how far Listen has delivered a user's mailbox, so that the next call does not repeat
@@ -98,14 +99,8 @@ func (l *legacy) cursor(id parley.Incarnation) *listenCursor {
 	if b := l.cursors[id]; b != nil {
 		return b
 	}
-	if len(l.cursors) >= maxCursors {
-		for id, b := range l.cursors {
-			if len(b.lock) == 0 { // no call uses it
-				delete(l.cursors, id)
-				break
-			}
-		}
-	}
+	isIdle := func(b *listenCursor) bool { return len(b.lock) == 0 }
+	l.cursors = evict.RandomFunc(l.cursors, maxCursors, isIdle)
 	b := &listenCursor{lock: make(chan struct{}, 1)}
 	l.cursors[id] = b
 	return b

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/evict"
 	"github.com/parley-chat/parley/transport"
 )
 
@@ -80,12 +81,7 @@ func (c *callers) get(key any, user string, service func() parley.Service, n int
 	if known := c.all[key]; known != nil {
 		return known
 	}
-	for k := range c.all { // evict at random
-		if len(c.all) < maxCallers {
-			break
-		}
-		delete(c.all, k)
-	}
+	c.all = evict.Random(c.all, maxCallers)
 	svc := service()
 	c.all[key] = &caller{user, svc, newSessions(svc, n)}
 	return c.all[key]
