@@ -165,7 +165,7 @@ func (n *Node) handOver(ctx context.Context, name string) error {
 			return parley.Errorf(parley.CodeBadRequest, "%s is drained: restart it first", name).
 				WithReason(parley.ReasonNodeNotReady)
 		case id.Sick != "":
-			return parley.Errorf(parley.CodeBadRequest, "%s is sick, because %s: repair that first", name, id.Sick).
+			return parley.Errorf(parley.CodeBadRequest, "%s is sick because %s: choose another node, or wait until it is well", name, id.Sick).
 				WithReason(parley.ReasonNodeNotReady)
 		case id.Last < n.failedTransfers.minIndex(n.raft.CurrentTerm(), successor.ID):
 			return parley.Errorf(parley.CodeBadRequest, "%s has not caught up: try again later", name).

@@ -10,6 +10,9 @@ import (
 // vote, and each of these four writes may take almost 5 s before its node exits.
 const maxElectionBackoff = 20 * time.Second
 
+// syncsPerVote is how often a voter syncs before it answers: twice for the term, and twice for the vote.
+const syncsPerVote = 4
+
 // electionBackoff is the state of the exponential backoff of elections. Only trackLeader uses it. See ADR 130.
 type electionBackoff struct {
 	term  uint64        // the term at the last update
@@ -20,7 +23,8 @@ type electionBackoff struct {
 // updateElectionBackoff returns how much longer than electionTimeout Raft should now wait for a leader or for votes.
 //
 // The part of the timeout that allows for disks doubles with each new term, until there is a leader. It does not
-// grow without a majority, because a candidate that loses the pre-vote begins no term.
+// grow without a majority, because a candidate that loses the pre-vote begins no term. If the voters are known to have
+// slow disks, it skips the steps that would be too short for them.
 func (n *Node) updateElectionBackoff() time.Duration {
 	b := &n.backoff
 	term := n.raft.CurrentTerm()
@@ -32,7 +36,8 @@ func (n *Node) updateElectionBackoff() time.Duration {
 		// Raft applies a shorter timeout at once, so it would give up a leader whose last contact is older.
 		*b = electionBackoff{}
 	case term > b.term && b.term > 0:
-		b.delay = min(2*b.delay+n.cfg.HeartbeatTimeout, maxElectionBackoff)
+		b.delay = max(2*b.delay+n.cfg.HeartbeatTimeout, syncsPerVote*n.health.ElectionFlush())
+		b.delay = min(b.delay, maxElectionBackoff)
 	}
 	b.term = term
 

@@ -58,8 +58,8 @@ type identity struct {
 
 	MissingFiles files.Amount `json:"missing_files,omitzero"` // attachments that it has yet to copy
 
-	RoundTrips  map[string]time.Duration `json:"round_trips,omitempty"` // to the other nodes, by name
-	Unreachable []string                 `json:"unreachable,omitempty"` // the nodes that have not answered it for some seconds
+	RoundTrips map[string]time.Duration `json:"round_trips,omitempty"` // to the other nodes, by name
+	Unheard    map[string]time.Duration `json:"unheard,omitempty"`     // since their last answers to its pings, by name
 
 	MayVote  bool `json:"may_vote,omitempty"`  // its voteGuard has finished the check at startup
 	Draining bool `json:"draining,omitempty"`  // it is about to stop, and should not become the leader
@@ -139,7 +139,7 @@ func (n *Node) identity() identity {
 		Warnings:     n.warnings(),
 		MissingFiles: n.files.Health().Lacking,
 		RoundTrips:   n.roundTrips.all(),
-		Unreachable:  n.health.Report().Unreachable,
+		Unheard:      n.health.Unheard(),
 	}
 	id.Term = n.raft.CurrentTerm()
 	id.Applied = n.fsm.Applied()

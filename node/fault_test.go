@@ -248,7 +248,7 @@ func TestOneOfThreeLeft(t *testing.T) {
 	}
 	eventually(t, "a refusal", func() bool {
 		_, err := parley.Do(deadline(t, patience), last, parley.Request{Command: parley.CreateUser{Name: "bert"}})
-		return parley.CodeOf(err) == parley.CodeNotLeader && strings.Contains(err.Error(), "there is no leader")
+		return parley.CodeOf(err) == parley.CodeNotLeader && strings.Contains(err.Error(), "finds no leader")
 	})
 	if last.Ready() == nil {
 		t.Error("ready without a quorum")

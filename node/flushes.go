@@ -14,6 +14,7 @@ const slowFlush = 100 * time.Millisecond
 type flushStats struct {
 	mu      sync.Mutex
 	average time.Duration // exponentially weighted moving average
+	last    time.Duration // of the last flush that has ended
 	running time.Time     // when the running flush began; zero if there is none
 
 	// These cover the flushes that have ended since the last call of takeLatest.
@@ -33,7 +34,7 @@ func (f *flushStats) end() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	took := time.Since(f.running)
-	f.running = time.Time{}
+	f.last, f.running = took, time.Time{}
 	f.average += (took - f.average) / 16
 	f.count++
 	f.sum += took
@@ -45,6 +46,20 @@ func (f *flushStats) get() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.average
+}
+
+// getLast returns the latency of the last flush that has ended, however long ago that was.
+func (f *flushStats) getLast() time.Duration {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.last
+}
+
+// forgetPast restarts the average from the last flush. After a repair, it would fall only slowly while few people write.
+func (f *flushStats) forgetPast() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.average = f.last
 }
 
 // takeLatest returns the mean latency since the previous call, or the age of the running flush if that is

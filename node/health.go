@@ -21,7 +21,7 @@ var sicknesses = map[health.Cause]struct{ reason, advice string }{
 	health.Processor: {"it gets too little processor time", "find out what else runs on its machine, and whether it swaps"},
 	health.Network:   {"its link to the leader is slow or broken", "check its network for lost packets"},
 	health.Disk:      {"its disk is slow", "find out what else uses the disk, or replace it"},
-	health.Backlog:   {"it is behind in the log", "wait while it catches up, and if it does not, check its disk and network"},
+	health.Backlog:   {"it is behind in the log", "if it does not catch up, check its disk and network"},
 }
 
 // runProbes times a linearizable read at regular intervals, whether or not the earlier ones have ended.
@@ -56,27 +56,43 @@ func (n *Node) probe(ctx context.Context, p *health.Probe) {
 type healthKeeper struct {
 	n            *Node
 	lastTransfer time.Time
+	logged       health.Cause // the sickness that the log has named last
+	loggedAt     time.Time
 }
 
 // update gets a new verdict, and begins a transfer of leadership if that says so. The other consequences
 // are drawn where they apply: in refreshClientView, Ready, warnings, checkSilence, and the order of candidates.
 func (k *healthKeeper) update(ctx context.Context) {
 	n := k.n
-	before := n.health.Verdict()
+	wasSick := n.isSick()
 	verdict := n.health.Update(health.Situation{
 		Leader: n.leader.Load().ID, Term: n.raft.CurrentTerm(), Voters: serverNames(n.voters()),
-		Draining: n.draining.Load(), RoundTrip: n.roundTrips.farthest(),
+		Draining: n.draining.Load(), Flush: n.flushes.getLast(), RoundTrip: n.roundTrips.farthest(),
 	})
-	switch {
-	case before.Sick == "" && verdict.Sick != "":
-		n.log.Warn(describeSickness(verdict.Sick))
-	case before.Sick != "" && verdict.Sick == "":
-		n.log.Info("this node no longer steps aside")
+	if wasSick && verdict.Sick == "" {
+		n.flushes.forgetPast()
 	}
+	k.logChange(verdict.Sick)
 	if len(verdict.Successors) > 0 && time.Since(k.lastTransfer) >= transferCooldown {
 		k.lastTransfer = time.Now()
 		n.background(func() { n.transferToFitter(ctx, verdict) })
 	}
+}
+
+// logChange logs when the node becomes sick or well, and when the cause turns out to be another one.
+func (k *healthKeeper) logChange(cause health.Cause) {
+	const causeLogInterval = 10 * time.Second // two causes may take turns
+	switch {
+	case cause == k.logged:
+		return
+	case cause == "":
+		k.n.log.Info("this node is no longer sick")
+	case k.logged != "" && time.Since(k.loggedAt) < causeLogInterval:
+		return
+	default:
+		k.n.log.Warn("this node " + describeSickness(cause))
+	}
+	k.logged, k.loggedAt = cause, time.Now()
 }
 
 // transferToFitter hands over leadership to one of the verdict's successors.
@@ -100,7 +116,9 @@ func (n *Node) transferToFitter(ctx context.Context, verdict health.Verdict) {
 func (n *Node) isSick() bool { return n.health.Verdict().Sick != "" }
 
 // describeSickness says what is wrong with this node, what it does about that, and what the operator should do.
+// The sentence lacks its subject.
 func describeSickness(cause health.Cause) string {
 	s := sicknesses[cause]
-	return fmt.Sprintf("this node is sick, and sends its clients to the others, because %s: %s", s.reason, s.advice)
+	return fmt.Sprintf("is sick because %s, and sends its clients away until it has been well for %.0f s: %s; "+
+		`see "Node sick" in docs/operations.md`, s.reason, health.Convalescence.Seconds(), s.advice)
 }

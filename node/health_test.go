@@ -43,7 +43,7 @@ func TestSickLeaderStepsAsideAndSaysWhy(t *testing.T) {
 			t.Errorf("Ready: %v", err)
 		}
 		status, err := parley.Ask(t.Context(), leader, parley.Status{})
-		if err != nil || !strings.HasPrefix(status.Detail, name+": this node is sick") {
+		if err != nil || !strings.HasPrefix(status.Detail, name+": it is sick") {
 			t.Errorf("the warnings are %q, %v", status.Detail, err)
 		}
 		for _, m := range status.Nodes {
@@ -56,10 +56,14 @@ func TestSickLeaderStepsAsideAndSaysWhy(t *testing.T) {
 		}
 		must(t, sick, parley.CreateUser{Name: "ann"}) // it still answers
 
+		sick.flushes.setAverage(time.Second)
 		repair()
 		eventually(t, "its return", func() bool { return sick.Ready() == nil })
 		if c.leader() != leader {
 			t.Error("the leader has changed again")
+		}
+		if status, err := parley.Ask(t.Context(), leader, parley.Status{}); err != nil || status.Detail != "" {
+			t.Errorf("after the repair, the warnings are %q, %v", status.Detail, err)
 		}
 	})
 }
@@ -95,9 +99,21 @@ func TestNodeThatReachesAllTakesOver(t *testing.T) {
 		c.f.heal(cutOff, bridge)
 		eventually(t, "the new leader", func() bool { return c.nodes[bridge].leader.Load().Self })
 		eventually(t, "the node to serve again", func() bool { return c.nodes[cutOff].Ready() == nil })
-		status, err := parley.Ask(t.Context(), c.nodes[bridge], parley.Status{})
-		if want := min(old, cutOff) + " and " + max(old, cutOff) + " are running, but"; !strings.HasPrefix(status.Detail, want) {
-			t.Errorf("the warnings are %q, %v; want %q", status.Detail, err, want)
+		want := min(old, cutOff) + " and " + max(old, cutOff) + " are running, but"
+		for name, n := range c.nodes {
+			status, err := parley.Ask(t.Context(), n, parley.Status{})
+			if !strings.HasPrefix(status.Detail, want) || strings.Contains(status.Detail, "does not answer") {
+				t.Errorf("at %s, the warnings are %q, %v; want %q", name, status.Detail, err, want)
+			}
+		}
+
+		c.kill(old)
+		for range 10 * time.Second / tick {
+			time.Sleep(tick)
+			status, err := parley.Ask(t.Context(), c.nodes[bridge], parley.Status{})
+			if strings.Contains(status.Detail, bridge+" and "+old) || strings.Contains(status.Detail, old+" and "+bridge) {
+				t.Fatalf("%s is dead, but the warnings are %q, %v", old, status.Detail, err)
+			}
 		}
 	})
 }

@@ -65,7 +65,7 @@ func (n *Node) notLeader() *parley.Error {
 	case l.ID == "" && n.removed():
 		return parley.Errorf(parley.CodeNotLeader, "%s has been removed from the cluster", n.cfg.Name)
 	case l.ID == "" || l.Self:
-		return parley.Errorf(parley.CodeNotLeader, "there is no leader: a majority of the nodes has not elected one")
+		return parley.Errorf(parley.CodeNotLeader, "this node finds no leader: it is cut off, or no majority of the nodes has elected one")
 	}
 	return &parley.Error{Code: parley.CodeNotLeader, Detail: n.cfg.Name + " follows " + l.ID, Leader: l.ID}
 }

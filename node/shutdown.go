@@ -23,7 +23,7 @@ func (n *Node) Ready() error {
 		return errors.New(removedText)
 	}
 	if cause := n.health.Verdict().Sick; cause != "" {
-		return errors.New(describeSickness(cause))
+		return errors.New("this node " + describeSickness(cause))
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), n.roundTimeout())
 	defer cancel()

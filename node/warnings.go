@@ -47,7 +47,7 @@ func (n *Node) warnings() (all []warning) {
 	}
 	sick := n.health.Verdict().Sick
 	if sick != "" {
-		all = append(all, warning{nodeSick, describeSickness(sick)})
+		all = append(all, warning{nodeSick, "it " + describeSickness(sick)})
 	}
 	for _, text := range n.cfg.Warnings() {
 		all = append(all, warning{setupProblem, text})
@@ -131,14 +131,38 @@ func learnerWarnings(servers []raft.Server, identities map[string]identity) (all
 	return all
 }
 
-// linkWarnings names the pairs of running nodes that have no connection. A node that has only just started is
-// left out, because the others need a moment to connect to it again.
+// A node that has answered a ping within heardLimit is running. One that has not for unheardLimit is out of reach.
+// The gap between the two keeps a node that has just died from looking like both.
+const (
+	heardLimit   = 2 * pingInterval
+	unheardLimit = 4 * pingInterval
+)
+
+// isRunning reports whether a node has been running for a while, as far as the nodes that have answered know.
+// One that has only just started does not count, because the others need a moment to connect to it again.
+func isRunning(name string, identities map[string]identity) bool {
+	if id, ok := identities[name]; ok {
+		return id.Uptime > unheardLimit
+	}
+	for _, other := range identities {
+		if unheard, ok := other.Unheard[name]; ok && unheard < heardLimit && other.Uptime > unheardLimit {
+			return true
+		}
+	}
+	return false
+}
+
+// isLinkBroken reports whether two nodes are running, but do not reach each other.
+func isLinkBroken(a, b string, identities map[string]identity) bool {
+	unheard := max(identities[a].Unheard[b], identities[b].Unheard[a])
+	return unheard > unheardLimit && isRunning(a, identities) && isRunning(b, identities)
+}
+
+// linkWarnings names the pairs of nodes whose link is broken.
 func linkWarnings(names []string, identities map[string]identity) (all []warning) {
 	for i, a := range names {
 		for _, b := range names[i+1:] {
-			first, second := identities[a], identities[b]
-			broken := slices.Contains(first.Unreachable, b) || slices.Contains(second.Unreachable, a)
-			if broken && min(first.Uptime, second.Uptime) > pingTimeout {
+			if isLinkBroken(a, b, identities) {
 				all = append(all, warning{nodeDown,
 					fmt.Sprintf("%s and %s are running, but have no connection: check the network and the firewalls between them", a, b)})
 			}
@@ -213,7 +237,10 @@ func (n *Node) clusterWarnings(names []string, identities map[string]identity) (
 		id, ok := identities[name]
 		switch {
 		case !ok:
-			all = append(all, warning{nodeDown, unreachableWarning(name, n.cfg.Network.Peer(name).Err())})
+			err := n.cfg.Network.Peer(name).Err()
+			if _, refused := errors.AsType[*trust.UnknownKeyError](err); refused || !isLinkBroken(n.cfg.Name, name, identities) {
+				all = append(all, warning{nodeDown, unreachableWarning(name, err)})
+			}
 		case id.Draining:
 			all = append(all, warning{nodeDown, name + " is drained and serves no clients: restart it"})
 		case lags(id, identities):

@@ -96,8 +96,8 @@ func (r *readers) disturb(n *netns.Net, how string) (notices map[string]string) 
 	name := r.node.Name
 	if how == "slow disk" {
 		r.fault("slow disk with readers", "%s", name)
-		r.disks[r.node].Set(faultfs.Trouble{On: faultfs.Syncs, Delay: 3 * time.Second})
-		return map[string]string{"irc": "much slower than the others", "page": name + " sick"}
+		r.disks[r.node].Set(faultfs.Trouble{On: faultfs.Syncs, Delay: time.Second})
+		return map[string]string{"irc": "much slower than the others", "page": name + " is sick"}
 	}
 	faults := netns.Split([]string{name}, nodeNames(harness.OtherNodes(r.Cluster, r.node)))
 	faults = slices.DeleteFunc(faults, func(f netns.Fault) bool {

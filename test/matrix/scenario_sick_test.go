@@ -35,8 +35,8 @@ type sickness struct {
 }
 
 var sicknesses = []sickness{
-	{"disk", "takes 2 s for each sync", func(w *ward, n *local.Node) { w.slowDisk(n, 2*time.Second) }, "its disk is slow"},
-	{"processor", "runs only for a tenth of each second", (*ward).starve, ""},
+	{"disk", "takes a second for each sync", func(w *ward, n *local.Node) { w.slowDisk(n, time.Second) }, "its disk is slow"},
+	{"processor", "runs only for a tenth of each second", (*ward).starve, "too little processor time"},
 	{"loss", "loses 30 % of the packets to and from the other nodes", func(w *ward, n *local.Node) {
 		w.disturb(n, harness.OtherNodes(w.Cluster, n), netns.Fault{Loss: 30})
 	}, ""},
@@ -260,12 +260,12 @@ func (w *ward) status(at *local.Node) parley.Result {
 	return status
 }
 
-// wantWarning waits until a node's status has a warning that begins with the name of another, and contains text.
+// wantWarning waits until a node's status has a warning that names another node, and contains text.
 func (w *ward) wantWarning(at *local.Node, name, text string) {
 	harness.EventuallyWithin(w.T, reliefWithin, func() error {
 		warnings := w.status(at).Detail
 		for line := range strings.Lines(warnings) {
-			if strings.HasPrefix(line, name) && strings.Contains(line, text) {
+			if strings.Contains(line, name) && strings.Contains(line, text) {
 				return nil
 			}
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -89,12 +88,12 @@ func (p *paths) remove(addr string) {
 
 // Warnings returns a line for operators for each path that drops large packets.
 func (n *Network) Warnings() (lines []string) {
-	n.paths.mu.Lock()
-	defer n.paths.mu.Unlock()
-	for _, addr := range slices.Sorted(maps.Keys(n.paths.all)) {
-		if size := n.paths.all[addr].segmentSize; size != 0 {
-			lines = append(lines, fmt.Sprintf("large packets get lost on the way to or from %s, so this node uses segments of "+
-				"%d bytes: lower the MTU of the machines to that of the path, or let ICMP pass", addr, size))
+	for _, name := range n.trusted().Names() {
+		for _, addr := range n.addrs.addrs(name) {
+			if size := n.paths.get(addr).segmentSize; size != 0 {
+				lines = append(lines, fmt.Sprintf("large packets get lost on the way to or from %s at %s, so it uses segments "+
+					"of %d bytes: lower the MTU of the machines to that of the path, or let ICMP pass", name, addr, size))
+			}
 		}
 	}
 	return lines

@@ -71,8 +71,9 @@ function drawSummary(link) {
     setChildren(dots, voters.map(({ reachable, sick }) =>
       make('i', { className: classes({ off: !reachable || lost, sick: Boolean(sick) }) })));
   }
-  const sick = sickNodes().map(({ name }) => `, ${name} sick`).join('');
-  const summary = lost ? 'reconnecting…' : node && `${node} · ${up} of ${voters.length} up${sick}`;
+  const [sick] = sickNodes();
+  const state = sick && up === voters.length ? `${sick.name} is sick` : `${up} of ${voters.length} up`;
+  const summary = lost ? 'reconnecting…' : node && `${node} · ${state}`;
   for (const element of $all('.say')) setText(element, summary);
 }
 
@@ -131,7 +132,7 @@ function drawNodes() {
     return make('tr', {},
       make('th', { scope: 'row' }, name),
       make('td', {}, make(role === 'ROLE_LEADER' ? 'b' : 'span', {}, activity),
-        sick && ', is sick', serves && ', serves you'),
+        sick && make('b', {}, ', but is sick'), serves && ', serves you'),
       make('td', {}, clientAddress,
         killable && reachable && button('Kill', kill, { className: 'kill', ariaLabel: `Kill ${name}` })));
   });
@@ -152,7 +153,7 @@ function describeSickCount() {
 }
 
 const describeSickness = () => sickNodes()
-  .map(({ name, sick }) => `${name} sends its clients to the others, because ${sick}. `)
+  .map(({ name, sick }) => `${name} is sick because ${sick}, so it sends its clients to the others. `)
   .join('');
 
 function outlook() {
@@ -160,17 +161,20 @@ function outlook() {
   const spare = cluster.up - cluster.majority;
   if (spare < 0) return 'New messages wait.';
   if (spare === 0) return 'The chat goes on; one more must not fail.';
+  if (sickNodes().length >= spare) return 'If another node fails, the chat goes on, but it will be slow.';
   return `Any ${numberWord(spare)} of them can fail now, and the chat goes on.`;
 }
 
 /** Shows the last day. A node forgets it when it exits, so all nodes are asked. */
 async function drawActivity() {
   killable ??= await fetch('/kill').then(response => response.status === 204, () => undefined);
-  /** @type {{elections?: Election[], messagesPerMinute?: number[]}[]} */
+  /** @type {{node?: string, elections?: Election[], messagesPerMinute?: number[]}[]} */
   const answers = await callEachNode('ClusterStatus', { activity: true });
-  // Of each election, the longest pause that any node has seen counts.
+  // The winner of an election knows how long there was no leader. Another node may have been cut off for longer.
+  // If the winner has forgotten it, the longest pause that any node has seen counts.
   const seen = answers.flatMap(answer => answer.elections ?? []).sort((a, b) => (a.pauseMs ?? 0) - (b.pauseMs ?? 0));
-  const elections = [...new Map(seen.map(election => [election.term, election])).values()]
+  const won = answers.flatMap(({ node, elections = [] }) => elections.filter(({ leader }) => leader === node));
+  const elections = [...new Map([...seen, ...won].map(election => [election.term, election])).values()]
     .sort((a, b) => Number(a.term) - Number(b.term));
   const records = answers.map(answer => answer.messagesPerMinute ?? []);
   const [longestRecord = []] = records.sort((a, b) => b.length - a.length);

@@ -29,9 +29,9 @@ const (
 	// muchFaster is the factor by which other nodes must be faster before a slow one counts as sick.
 	muchFaster = 4
 
-	// convalescence is how long a node stays aside after the last sign of sickness. Without its clients, or
+	// Convalescence is how long a node stays aside after the last sign of sickness. Without its clients, or
 	// while nobody writes, a sick node can look well.
-	convalescence = 30 * time.Second
+	Convalescence = 30 * time.Second
 	// settleTime is the least time between two changes of the leader that this package asks for.
 	settleTime = time.Minute
 	// unreachableAfter is how long a near node may leave pings unanswered before it counts as unreachable.
@@ -43,7 +43,8 @@ const (
 
 // Report is what a node tells the others about its health, in the answer to a ping.
 type Report struct {
-	Delays Delays `json:"delays,omitzero"` // of its probes
+	Delays Delays        `json:"delays,omitzero"` // of its probes
+	Flush  time.Duration `json:"flush,omitempty"` // of the last entry that it has stored
 
 	// Serving says that it is neither sick nor about to stop.
 	Serving bool `json:"serving,omitempty"`
@@ -61,6 +62,7 @@ type Situation struct {
 	Term      uint64
 	Voters    []string      // their names; they may include this node
 	Draining  bool          // this node is about to stop
+	Flush     time.Duration // how long the disk took for the last entry
 	RoundTrip time.Duration // to the farthest node; 0 on a LAN
 }
 
@@ -157,6 +159,7 @@ func (m *Monitor) Report() Report {
 	serving := m.verdict.Sick == "" && !m.situation.Draining
 	return Report{
 		Delays:      summarize(delaysOf(m.samples(now))),
+		Flush:       m.situation.Flush,
 		Serving:     serving,
 		Fit:         serving && m.situation.Leader != "" && len(m.probes) >= minProbes,
 		Settling:    now.Sub(m.replacedAt) < settleTime,
@@ -187,6 +190,34 @@ func (m *Monitor) StandsAside(name string) bool {
 	}
 	p := m.peers[name]
 	return p != nil && !p.heard.IsZero() && !p.report.Serving
+}
+
+// Unheard returns how long ago each tracked node last answered a ping. For one that never has, it is the time
+// since the first ping.
+func (m *Monitor) Unheard() map[string]time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	all := make(map[string]time.Duration)
+	for name, p := range m.peers {
+		all[name] = min(time.Since(p.heard), time.Since(p.tracked))
+	}
+	return all
+}
+
+// ElectionFlush returns how long a flush takes on the slowest disk that an election needs, if the last
+// leader does not take part. It returns 0 if too few voters answer.
+func (m *Monitor) ElectionFlush() time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	flushes := []time.Duration{m.situation.Flush}
+	for _, name := range m.answeringVoters(time.Now(), func(p *peer) bool { return p != m.peers[m.leader] }) {
+		flushes = append(flushes, m.peers[name].report.Flush)
+	}
+	if len(flushes) < m.majority() {
+		return 0
+	}
+	slices.Sort(flushes)
+	return flushes[m.majority()-1]
 }
 
 // limit is the mean delay from which this node is slow. Clients that leave it may have to go to a far node,

@@ -222,7 +222,7 @@ func TestSickNodeReturnsAfterItsConvalescence(t *testing.T) {
 		m.wantAfter(2500*ms, "n2 disk")
 		m.conditions["n2"] = condition{}
 		m.elect("n3")
-		m.wantDuring(convalescence-time.Second, "n2 disk")
+		m.wantDuring(Convalescence-time.Second, "n2 disk")
 		m.wantAfter(3*time.Second, "")
 	})
 }
@@ -332,4 +332,15 @@ func TestLeaderYieldsToANodeThatReachesMore(t *testing.T) {
 		m.wantDuring(bridgeAfter, "")
 		m.wantAfter(5*time.Second, "n1 yields to [n4]")
 	})
+}
+
+func TestElectionWaitsOnlyForDisksThatItNeeds(t *testing.T) {
+	for size, want := range map[int]time.Duration{3: time.Second, 5: 0} {
+		runModel(t, size, func(m *model) {
+			m.monitors["n2"].Record("n3", Report{Flush: time.Second}, 0)
+			if got := m.monitors["n2"].ElectionFlush(); got != want {
+				m.t.Errorf("%d nodes: %v, want %v", size, got, want)
+			}
+		})
+	}
 }

@@ -46,10 +46,11 @@ func (p *Probe) Applied() {
 
 // sample is how long a probe has taken so far.
 type sample struct {
-	delay   time.Duration // in all
-	network time.Duration // for the read index
-	cause   Cause
-	ended   bool
+	delay     time.Duration // in all
+	processor time.Duration // until it began
+	network   time.Duration // for the read index
+	cause     Cause
+	ended     bool
 }
 
 // sample returns the state of the probe. Its wait for the read index counts only beyond allowance.
@@ -68,7 +69,8 @@ func (p *Probe) sample(now time.Time, allowance time.Duration) sample {
 	backlog := applied.Sub(confirmed)
 
 	// A read writes nothing, so it feels a slow disk only by chance. A command waits for a whole flush.
-	s := sample{delay: max(processor+network+backlog, p.flush), network: network, ended: !p.applied.IsZero()}
+	delay := max(processor+network+backlog, p.flush)
+	s := sample{delay: delay, processor: processor, network: network, ended: !p.applied.IsZero()}
 	switch max(processor, network, backlog) {
 	case processor:
 		s.cause = Processor
@@ -121,17 +123,23 @@ func exceeds(window []time.Duration, limit time.Duration) bool {
 // mainCause returns the cause that accounts for most of the delay. limit is the delay from which a probe is late.
 func mainCause(samples []sample, limit time.Duration) (main Cause) {
 	sums := make(map[Cause]time.Duration)
-	lateAnswers := 0
+	lateStarts, lateAnswers := 0, 0
 	for _, s := range samples {
 		sums[s.cause] += s.delay
 		if sums[s.cause] >= sums[main] {
 			main = s.cause
 		}
+		if s.processor >= limit {
+			lateStarts++
+		}
 		if s.network >= limit {
 			lateAnswers++
 		}
 	}
-	if main == Backlog && lateAnswers > 1 { // a link that loses packets delays the entries most of all
+	switch {
+	case lateStarts > 1: // a process that does not get to run is late in all parts
+		return Processor
+	case main == Backlog && lateAnswers > 1: // a link that loses packets delays the entries most of all
 		return Network
 	}
 	return main

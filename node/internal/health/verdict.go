@@ -109,7 +109,7 @@ func (m *Monitor) nobodyElseServes(now time.Time) bool {
 }
 
 func (m *Monitor) stepAside(cause Cause, now time.Time) {
-	m.sickUntil = now.Add(convalescence)
+	m.sickUntil = now.Add(Convalescence)
 	switch {
 	case m.verdict.Sick == "":
 		m.verdict.Sick, m.verdict.Since = cause, now
