@@ -97,7 +97,7 @@ func (c *Client) findServer(ctx context.Context, current *link, n int) *link {
 			l = c.connectThrough(ctx, s.follower)
 		}
 		if l == nil && leaderless && ctx.Err() == nil && !errors.Is(err, errNoOther) { // the server will prompt another search
-			c.emit(Event{Kind: Retrying, Err: fmt.Errorf("%s has no majority: %w", current.node, err), Wait: leaderRetry})
+			c.emit(Event{Kind: Retrying, Err: fmt.Errorf("%s has no majority or is sick: %w", current.node, err), Wait: leaderRetry})
 		}
 		if l != nil || current != nil || ctx.Err() != nil {
 			return l

@@ -10,9 +10,6 @@ import (
 // vote, and each of these four writes may take almost 5 s before its node exits.
 const maxElectionBackoff = 20 * time.Second
 
-// syncsPerVote is how often a voter syncs before it answers: twice for the term, and twice for the vote.
-const syncsPerVote = 4
-
 // electionBackoff is the state of the exponential backoff of elections. Only trackLeader uses it. See ADR 130.
 type electionBackoff struct {
 	term  uint64        // the term at the last update
@@ -23,8 +20,7 @@ type electionBackoff struct {
 // updateElectionBackoff returns how much longer than electionTimeout Raft should now wait for a leader or for votes.
 //
 // The part of the timeout that allows for disks doubles with each new term, until there is a leader. It does not
-// grow without a majority, because a candidate that loses the pre-vote begins no term. If the voters are known to have
-// slow disks, it skips the steps that would be too short for them.
+// grow without a majority, because a candidate that loses the pre-vote begins no term.
 func (n *Node) updateElectionBackoff() time.Duration {
 	b := &n.backoff
 	term := n.raft.CurrentTerm()
@@ -36,8 +32,7 @@ func (n *Node) updateElectionBackoff() time.Duration {
 		// Raft applies a shorter timeout at once, so it would give up a leader whose last contact is older.
 		*b = electionBackoff{}
 	case term > b.term && b.term > 0:
-		b.delay = max(2*b.delay+n.cfg.HeartbeatTimeout, syncsPerVote*n.health.ElectionFlush())
-		b.delay = min(b.delay, maxElectionBackoff)
+		b.delay = min(2*b.delay+n.cfg.HeartbeatTimeout, maxElectionBackoff)
 	}
 	b.term = term
 
@@ -47,4 +42,16 @@ func (n *Node) updateElectionBackoff() time.Duration {
 		return max(b.delay, headStart)
 	}
 	return b.delay
+}
+
+// slowVoteTime returns how long the votes of a majority will take if that needs a disk that is known to be slow,
+// and otherwise 0. It spares the elections in which the backoff would grow to that time. It must be known
+// beforehand, because Raft does not extend the timeout of an election that has begun.
+func (n *Node) slowVoteTime() time.Duration {
+	const syncsPerVote = 4 // two for the term, and two for the vote
+	votes := syncsPerVote * n.health.ElectionFlush()
+	if votes < n.cfg.HeartbeatTimeout/2 {
+		return 0
+	}
+	return min(votes, maxElectionBackoff)
 }

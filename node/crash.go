@@ -101,7 +101,7 @@ func (n *Node) electionRank(rivals []raft.Server, last map[string]uint64) (rank 
 // disk may need 200 ms to store a vote. The others wait for one election timeout per rank, or until they have
 // refused a candidate their vote. That happens if the lost leader's last entries arrived here after the ranking.
 func (n *Node) waitForTurn(ctx context.Context, rank int, leader raft.ServerID, term uint64) bool {
-	turn := time.After(time.Duration(rank) * n.electionTimeout())
+	turn := time.After(time.Duration(rank) * (n.electionTimeout() + n.slowVoteTime()))
 	for waiting := rank > 0; waiting; {
 		select {
 		case <-n.voteRefusals:

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"slices"
 	"sync"
 	"time"
 )
@@ -9,13 +10,17 @@ import (
 // While a node leads, every command waits for at least one of its flushes.
 const slowFlush = 100 * time.Millisecond
 
+// flushMemory is how long the last flushes say something about a disk that has had nothing to do since.
+const flushMemory = 5 * time.Minute
+
 // flushStats tracks the latency of this node's log flushes (fsync), of which one runs at a time. It is safe
 // for concurrent use.
 type flushStats struct {
 	mu      sync.Mutex
-	average time.Duration // exponentially weighted moving average
-	last    time.Duration // of the last flush that has ended
-	running time.Time     // when the running flush began; zero if there is none
+	average time.Duration    // exponentially weighted moving average
+	last    [3]time.Duration // of the last flushes that have ended, the newest first
+	ended   time.Time        // when the newest of them did
+	running time.Time        // when the running flush began; zero if there is none
 
 	// These cover the flushes that have ended since the last call of takeLatest.
 	count int64
@@ -34,7 +39,8 @@ func (f *flushStats) end() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	took := time.Since(f.running)
-	f.last, f.running = took, time.Time{}
+	f.last = [...]time.Duration{took, f.last[0], f.last[1]}
+	f.ended, f.running = time.Now(), time.Time{}
 	f.average += (took - f.average) / 16
 	f.count++
 	f.sum += took
@@ -48,26 +54,36 @@ func (f *flushStats) get() time.Duration {
 	return f.average
 }
 
-// getLast returns the latency of the last flush that has ended, however long ago that was.
+// getLast returns the latency of the last flush that has ended, or 0 if that was long ago.
 func (f *flushStats) getLast() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.last
+	if time.Since(f.ended) > flushMemory {
+		return 0
+	}
+	return f.last[0]
 }
 
 // forgetPast restarts the average from the last flush. After a repair, it would fall only slowly while few people write.
 func (f *flushStats) forgetPast() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.average = f.last
+	f.average = f.last[0]
 }
 
 // takeLatest returns the mean latency since the previous call, or the age of the running flush if that is
-// more. It returns 0 if the disk had nothing to do.
+// more. A disk that had nothing to do is as slow as the fastest of its last flushes. Otherwise, the slow disk
+// of a quiet chat would look fast between two messages.
 func (f *flushStats) takeLatest() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	latency := f.sum / time.Duration(max(f.count, 1))
+	var latency time.Duration
+	switch {
+	case f.count > 0:
+		latency = f.sum / time.Duration(f.count)
+	case time.Since(f.ended) <= flushMemory:
+		latency = slices.Min(f.last[:])
+	}
 	f.count, f.sum = 0, 0
 	if f.running.IsZero() {
 		return latency

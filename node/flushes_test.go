@@ -22,13 +22,20 @@ func TestProbesSeeEndedAndRunningFlushes(t *testing.T) {
 				t.Errorf("%s: %v, want %v", what, got, latency)
 			}
 		}
-		for _, took := range []time.Duration{time.Second, 3 * time.Second} {
+		flush := func(took time.Duration) {
 			f.begin()
 			time.Sleep(took)
 			f.end()
 		}
+		flush(time.Second)
+		flush(3 * time.Second)
 		want("two flushes", 2*time.Second)
-		want("an idle disk", 0)
+		want("an idle disk after two slow flushes", 0)
+		flush(2 * time.Second)
+		want("a third flush", 2*time.Second)
+		want("an idle disk that is always slow", time.Second)
+		time.Sleep(2 * flushMemory)
+		want("a disk that has long been idle", 0)
 		f.begin()
 		time.Sleep(time.Minute)
 		want("a disk that hangs", time.Minute)

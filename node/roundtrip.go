@@ -208,6 +208,8 @@ func (n *Node) adaptToDistance() {
 	if n.raft.State() == raft.Leader {
 		// A leader uses this only to pace its heartbeats, which must keep up with a lease that cannot be changed.
 		next.HeartbeatTimeout = n.cfg.HeartbeatTimeout
+	} else {
+		next.ElectionTimeout = max(next.ElectionTimeout, n.electionTimeout()+n.slowVoteTime())
 	}
 	if next == current {
 		return

@@ -100,10 +100,13 @@ func (c *conn) SetDeadline(t time.Time) error {
 }
 
 func (c *conn) checkEnd(err error) {
-	if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
-		if c.addr != "" && c.kind != kindFiles {
-			c.n.suspectPath(c.addr)
-		}
+	ne, ok := errors.AsType[net.Error](err)
+	timedOut := ok && ne.Timeout()
+	// If a forwarded frame gets stuck, the other end may time out first, and close the connection.
+	if c.addr != "" && (c.kind == kindRaft && timedOut || c.kind == kindForward && !c.closing.Load()) {
+		c.n.suspectPath(c.addr)
+	}
+	if timedOut {
 		return
 	}
 	if !c.closing.Swap(true) && c.kind != kindFiles { // file connections are routinely closed when idle
@@ -210,16 +213,16 @@ func (n *Network) connect(
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(path.current, func() { cancel(errSegmentSizeChanged) })()
-	t, raw, err := n.connectWithSegments(ctx, addr, path.segmentSize, timeout, greet)
+	t, raw, err := n.connectWith(ctx, addr, n.tls, path.segmentSize, timeout, greet)
 	if errors.Is(err, errSlowHandshake) {
 		n.suspectPath(addr)
 	}
 	return t, raw, err
 }
 
-// connectWithSegments is connect with a given maximum segment size, which is 0 for the default.
-func (n *Network) connectWithSegments(
-	ctx context.Context, addr string, segmentSize int, timeout time.Duration, greet func(*tls.Conn) error,
+// connectWith is connect with a given configuration and maximum segment size, which is 0 for the default.
+func (n *Network) connectWith(
+	ctx context.Context, addr string, cfg *tls.Config, segmentSize int, timeout time.Duration, greet func(*tls.Conn) error,
 ) (*tls.Conn, *socket, error) {
 	begun := time.Now()
 	d := net.Dialer{Timeout: timeout, KeepAliveConfig: keepAlive()}
@@ -235,7 +238,7 @@ func (n *Network) connectWithSegments(
 	defer cancel()
 	raw := &socket{Conn: tcp, segmentSize: segmentSize}
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
-	t := tls.Client(raw, n.tls)
+	t := tls.Client(raw, cfg)
 	if err = failFast(tcp); err == nil {
 		err = t.HandshakeContext(ctx)
 	}

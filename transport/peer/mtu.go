@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -26,6 +27,8 @@ const (
 	mtuRounds = 3
 	// mtuGrace is how long a larger size may take after a smaller one has worked, in addition to that one's time.
 	mtuGrace = 250 * time.Millisecond
+	// mtuPause is the least time between two examinations of a path. On a congested one, they cause more timeouts.
+	mtuPause = 10 * time.Second
 	// mtuRecheck is how often a path that needs small segments is tried with larger ones again.
 	mtuRecheck = 30 * time.Second
 )
@@ -114,7 +117,11 @@ func (n *Network) examinePath(addr string) {
 		if size, found := n.findSegmentSize(addr); found && size != n.paths.get(addr).segmentSize {
 			n.changeSegmentSize(addr, size)
 		}
-		if n.paths.get(addr).segmentSize == 0 || !pause.For(n.ctx, mtuRecheck) || !slices.Contains(n.dialedAddrs(), addr) {
+		if n.paths.get(addr).segmentSize == 0 {
+			pause.For(n.ctx, mtuPause)
+			return
+		}
+		if !pause.For(n.ctx, mtuRecheck) || !slices.Contains(n.dialedAddrs(), addr) {
 			return
 		}
 	}
@@ -163,15 +170,18 @@ func (n *Network) raceSegmentSizes(addr string) (best int) {
 	defer cancel()
 	var handshakes sync.WaitGroup
 	var mu sync.Mutex
-	begun := time.Now()
+	begun, padded := time.Now(), withPaddedHello(n.tls)
 	best = len(segmentSizes)
 	for i, size := range segmentSizes {
 		handshakes.Go(func() {
-			_, raw, err := n.connectWithSegments(ctx, addr, size, farFactor*n.cfg.DialTimeout, func(*tls.Conn) error { return nil })
+			_, raw, err := n.connectWith(ctx, addr, padded, size, farFactor*n.cfg.DialTimeout, func(*tls.Conn) error { return nil })
 			if err != nil {
 				return
 			}
 			raw.Close()
+			if i == 0 {
+				cancel()
+			}
 			time.AfterFunc(time.Since(begun)+mtuGrace, cancel)
 			mu.Lock()
 			defer mu.Unlock()
@@ -180,4 +190,14 @@ func (n *Network) raceSegmentSizes(addr string) (best int) {
 	}
 	handshakes.Wait()
 	return best
+}
+
+// withPaddedHello returns a configuration whose first message fills even a jumbo frame of 9,000 bytes. The padding
+// is a list of application protocols, which nodes ignore. With small segments it takes more packets, so random
+// loss favors the large ones.
+func withPaddedHello(cfg *tls.Config) *tls.Config {
+	const longestName, names = 255, 36
+	padded := cfg.Clone()
+	padded.NextProtos = slices.Repeat([]string{strings.Repeat("x", longestName)}, names)
+	return padded
 }

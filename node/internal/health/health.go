@@ -24,6 +24,8 @@ import (
 const (
 	// Window is how many of the latest probes, and of the latest pings on each link, are considered.
 	Window = 12
+	// historyLength is how many probes show whether a node is often late, the Window included.
+	historyLength = 5 * Window
 	// minProbes is how many probes it takes to find a node slow, and to trust one that is not.
 	minProbes = 3
 	// muchFaster is the factor by which other nodes must be faster before a slow one counts as sick.
@@ -43,17 +45,26 @@ const (
 
 // Report is what a node tells the others about its health, in the answer to a ping.
 type Report struct {
-	Delays Delays        `json:"delays,omitzero"` // of its probes
-	Flush  time.Duration `json:"flush,omitempty"` // of the last entry that it has stored
+	Delays Delays `json:"delays,omitzero"` // of its probes
+	// Usual is a delay that a tenth of its probes have reached in a longer time, the history.
+	Usual time.Duration `json:"usual,omitempty"`
+	Flush time.Duration `json:"flush,omitempty"` // of the last entry that it has stored
 
 	// Serving says that it is neither sick nor about to stop.
 	Serving bool `json:"serving,omitempty"`
-	// Fit says that it is serving, and has made enough probes under its leader for Delays to mean something.
+	// Fit says that it is not about to stop, and has made enough probes under its leader for Delays to mean
+	// something. A sick node can be fit, so that its convalescence does not hide the sickness of another.
 	Fit bool `json:"fit,omitempty"`
 	// Settling says that it has recently helped to change the leader.
 	Settling bool `json:"settling,omitempty"`
 
 	Unreachable []string `json:"unreachable,omitempty"` // the nodes that do not answer its pings, sorted
+}
+
+// muchBetterThan reports whether the node is clearly better off than one whose probes have the given mean delay.
+// A good window is not enough, because a node that is often late, or whose disk is idle, has one now and then.
+func (r Report) muchBetterThan(mean time.Duration) bool {
+	return r.Fit && r.Delays.muchBetterThan(mean) && muchFaster*max(r.Usual, r.Flush) <= mean
 }
 
 // Situation is what a node currently knows about itself and its cluster.
@@ -84,7 +95,8 @@ type Monitor struct {
 
 	mu        sync.Mutex
 	situation Situation
-	probes    []*Probe // the oldest first; all began under the current or the last known leader
+	probes    []*Probe        // the oldest first; all began under the current or the last known leader
+	history   []time.Duration // the delays of the probes before those, while the node was well
 	peers     map[string]*peer
 	verdict   Verdict
 
@@ -116,17 +128,24 @@ func NewMonitor(self string, limit time.Duration) *Monitor {
 }
 
 // BeginProbe adds a probe that should have begun at the time due. flush is how long the disk has taken for
-// an entry since the previous probe, or 0 if it had nothing to do.
+// an entry lately.
 func (m *Monitor) BeginProbe(due time.Time, flush time.Duration) *Probe {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	p := &Probe{due: due, begun: time.Now(), flush: flush}
-	m.probes = appendToWindow(m.probes, p)
+	switch {
+	case m.verdict.Sick != "":
+		m.history = nil
+	case len(m.probes) == Window:
+		m.history = appendAtMost(m.history, m.samples(p.begun)[0].delay, historyLength-Window)
+	}
+	m.probes = appendAtMost(m.probes, p, Window)
 	return p
 }
 
-func appendToWindow[T any](window []T, newest T) []T {
-	return append(window[max(len(window)+1-Window, 0):], newest)
+// appendAtMost appends to a list, and drops its oldest elements beyond the limit.
+func appendAtMost[T any](list []T, newest T, limit int) []T {
+	return append(list[max(len(list)+1-limit, 0):], newest)
 }
 
 // Track adds a node that this one pings. Call Forget when the node has left the cluster.
@@ -148,7 +167,7 @@ func (m *Monitor) Record(name string, report Report, delay time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	p := m.peers[name]
-	p.report, p.heard, p.pings = report, time.Now(), appendToWindow(p.pings, delay)
+	p.report, p.heard, p.pings = report, time.Now(), appendAtMost(p.pings, delay, Window)
 }
 
 // Report returns this node's report for the others.
@@ -156,12 +175,13 @@ func (m *Monitor) Report() Report {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := time.Now()
-	serving := m.verdict.Sick == "" && !m.situation.Draining
+	delays := delaysOf(m.samples(now))
 	return Report{
-		Delays:      summarize(delaysOf(m.samples(now))),
+		Delays:      summarize(delays),
+		Usual:       usualDelay(slices.Concat(m.history, delays)),
 		Flush:       m.situation.Flush,
-		Serving:     serving,
-		Fit:         serving && m.situation.Leader != "" && len(m.probes) >= minProbes,
+		Serving:     m.verdict.Sick == "" && !m.situation.Draining,
+		Fit:         !m.situation.Draining && m.situation.Leader != "" && len(m.probes) >= minProbes,
 		Settling:    now.Sub(m.replacedAt) < settleTime,
 		Unreachable: m.unreachable(now),
 	}

@@ -344,3 +344,40 @@ func TestElectionWaitsOnlyForDisksThatItNeeds(t *testing.T) {
 		})
 	}
 }
+
+func TestConvalescentDoesNotKeepASecondSickLeaderInPlace(t *testing.T) {
+	runModel(t, 3, func(m *model) {
+		m.conditions["n1"] = condition{flush: time.Second}
+		m.wantAfter(3*time.Second, "n1 disk; n1 yields to [n2 n3]")
+		m.elect("n2")
+		m.run(5 * time.Second)
+		m.conditions["n2"] = condition{flush: time.Second}
+		m.wantDuring(10*time.Second, "n1 disk") // no majority would be faster without n2
+		m.conditions["n1"] = condition{}
+		m.wantAfter(7*time.Second, "n1 disk; n2 disk; n2 yields to [n3]")
+	})
+}
+
+// If all links lose packets, each node has good and bad seconds.
+func TestNodesThatTakeTurnsAtBeingLateAreNotSick(t *testing.T) {
+	runModel(t, 3, func(m *model) {
+		for _, name := range m.names {
+			m.conditions[name] = condition{network: 200 * ms, backlog: 100 * ms}
+			m.setLink("n2", "n3", 200*ms)
+		}
+		m.wantDuring(3*time.Second, "")
+		for turn := range 12 {
+			clear(m.conditions)
+			m.conditions[m.names[turn%3]] = condition{backlog: 300 * ms}
+			m.wantDuring(7*time.Second, "")
+		}
+	})
+}
+
+func TestIdleDiskIsNoEvidence(t *testing.T) {
+	runModel(t, 3, func(m *model) {
+		m.situation.Flush = time.Second // the last one, on all nodes
+		m.conditions["n1"] = condition{flush: time.Second}
+		m.wantDuring(time.Minute, "")
+	})
+}

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"slices"
 	"sync"
 	"time"
 )
@@ -108,6 +109,16 @@ func summarize(window []time.Duration) (d Delays) {
 // alone would not do: if all links lose packets, one of them is often lucky for a while.
 func (d Delays) muchBetterThan(mean time.Duration) bool {
 	return muchFaster*d.Mean <= mean && d.Worst <= mean
+}
+
+// usualDelay returns the delay that a tenth of a full history reaches. It sorts the delays.
+func usualDelay(delays []time.Duration) time.Duration {
+	const tenth = historyLength / 10
+	if len(delays) < tenth {
+		return 0
+	}
+	slices.Sort(delays)
+	return delays[len(delays)-tenth]
 }
 
 // exceeds reports whether the delays in a window are above the limit on average. One long delay is not

@@ -57,7 +57,7 @@ func (m *Monitor) beginTerm(now time.Time) {
 		m.stepBack()
 	}
 	m.leader, m.term, m.leaderSince = leader, m.situation.Term, now
-	m.probes = nil
+	m.probes, m.history = nil, nil
 }
 
 // trackCatchingUp lets a node that has started, or was cut off, serve as soon as it has caught up. It was
@@ -71,7 +71,7 @@ func (m *Monitor) trackCatchingUp(now time.Time) {
 	}
 	for i, s := range m.samples(now) {
 		if s.ended && s.delay < m.limit() && m.isRecent(m.probes[i].begun, now) {
-			m.catchingUp, m.probes = false, m.probes[i:]
+			m.catchingUp, m.probes, m.history = false, m.probes[i:], nil
 			m.stepBack()
 			return
 		}
@@ -88,11 +88,11 @@ func (m *Monitor) isStillLate(samples []sample) bool {
 func (m *Monitor) isWitness(p *peer) bool { return p.heard.After(m.slowSince) }
 
 // othersAreMuchFaster reports whether this slow node is the exception. Under a slow leader, or under a load
-// that is too much for any node, it is not. So at most a minority steps aside.
+// that is too much for any node, it is not. So at most a minority is found sick at a time.
 func (m *Monitor) othersAreMuchFaster(samples []sample, now time.Time) bool {
 	mean := summarize(delaysOf(samples)).Mean
 	faster := m.answeringVoters(now, func(p *peer) bool {
-		return m.isWitness(p) && p.report.Fit && p.report.Delays.muchBetterThan(mean)
+		return m.isWitness(p) && p.report.muchBetterThan(mean)
 	})
 	if m.situation.Leader == m.self {
 		return len(faster) >= m.majority() // otherwise every command needs this node anyway
@@ -153,16 +153,20 @@ func (m *Monitor) successors(now time.Time) []string {
 		m.bridgeSince = time.Time{}
 		return nil
 	}
-	fit := m.answeringVoters(now, func(p *peer) bool { return p.report.Fit })
+	candidates := m.answeringVoters(now, func(p *peer) bool { return p.report.Fit && p.report.Serving })
 	if m.verdict.Sick != "" {
-		electedWhileSick := m.verdict.Since.Before(m.leaderSince) // then no move has had its effect yet
-		if len(fit) >= m.majority() && (electedWhileSick || !m.isSettling(now)) {
-			return fit
+		// Other causes may come from the leader's load, and would then follow the leadership from node to node.
+		mayMove := m.verdict.Sick == Disk || m.verdict.Since.Before(m.leaderSince) || !m.isSettling(now)
+		well := m.answeringVoters(now, func(p *peer) bool {
+			return p.report.Fit && (p.report.Serving || p.report.Delays.Mean < m.limit())
+		})
+		if len(well) >= m.majority() && mayMove {
+			return candidates
 		}
 		return nil
 	}
 
-	bridges := slices.DeleteFunc(fit, func(name string) bool { return !m.reachesMore(m.peers[name], now) })
+	bridges := slices.DeleteFunc(candidates, func(name string) bool { return !m.reachesMore(m.peers[name], now) })
 	switch {
 	case len(bridges) == 0:
 		m.bridgeSince = time.Time{}
