@@ -6,12 +6,37 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// heartbeat is a heartbeat on its way to a far follower.
+// heartbeat is a heartbeat on its way to a far or lossy follower.
 type heartbeat struct {
 	term uint64
 	done chan struct{} // closed when resp and err are set
 	resp raft.AppendEntriesResponse
 	err  error
+}
+
+const (
+	// resendDelay is a little less than the shortest time in which TCP resends a lost packet.
+	resendDelay = 150 * time.Millisecond
+	// lossyFor is how long a link counts as lossy after a response that took that long.
+	lossyFor = 30 * time.Second
+)
+
+// recordDelay notes how long a server has taken to respond to a heartbeat.
+func (t *Transport) recordDelay(id raft.ServerID, delay time.Duration) {
+	if delay < resendDelay {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.follower(id).lastLate = time.Now()
+}
+
+// isLossy reports whether a follower needs an extended lease although it is near. One lost packet on each link
+// would otherwise depose the leader, and its successor would fare no better.
+func (t *Transport) isLossy(id raft.ServerID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.cfg.LeaseExtension != nil && time.Since(t.follower(id).lastLate) < lossyFor
 }
 
 // farHeartbeat serves Raft's heartbeat to a follower at the given distance, and extends the leader's lease.

@@ -5,7 +5,8 @@
 //   - The checksums of entries are verified on arrival.
 //   - Heartbeats are answered even while a follower waits for its disk.
 //   - A follower that comes back gets its entries at once, without Raft's backoff.
-//   - A far follower gets its entries through a pipeline, and has more time to respond to heartbeats.
+//   - A far follower gets its entries through a pipeline. It has more time to respond to heartbeats, and so
+//     does one whose link loses packets.
 //   - Servers exchange the times of their wall clocks.
 //   - A binary that is too old for the state's version gets no entries and no votes.
 //   - A node whose data was rolled back to an old copy is detected.
@@ -118,6 +119,7 @@ type follower struct {
 	confirmed    uint64        // the highest committed index that it has acknowledged
 	matched      bool          // it has accepted the last request with entries
 	lastResponse time.Time     // when it last responded to a heartbeat or to a request for its vote
+	lastLate     time.Time     // when such a response last took as long as one that TCP has had to resend
 	responded    chan struct{} // closed at its next such response; nil if nobody waits for that
 	beat         *heartbeat    // the heartbeat that is on its way to it in the background, or nil
 }

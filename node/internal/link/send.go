@@ -40,7 +40,7 @@ func (t *Transport) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
 	if isHeartbeat(args) {
-		if distance := t.distance(target); distance > 0 {
+		if distance := t.distance(target); distance > 0 || t.isLossy(id) {
 			return t.farHeartbeat(id, target, distance, args, resp)
 		}
 		return t.sendHeartbeat(id, target, args, resp)
@@ -92,6 +92,7 @@ func (t *Transport) sendHeartbeat(
 	if err == nil {
 		t.clocks.learn(resp.Addr)
 		t.recordContact(id)
+		t.recordDelay(id, time.Since(begun))
 	}
 	return err
 }

@@ -75,6 +75,32 @@ func TestFollowersReplaceALeaderThatAnswersLate(t *testing.T) {
 	}
 }
 
+// If all links lose packets, a heartbeat to each follower is sometimes lost at the same moment.
+func TestLeaderWithLossyLinksOutlastsALostHeartbeatOnEach(t *testing.T) {
+	t.Parallel()
+	withLeader(t, 3, LAN, func(t *testing.T, c *Cluster) {
+		delayHeartbeats := func(roundTrip time.Duration, followers ...string) {
+			for _, follower := range followers {
+				c.net.SetDelay("n1", follower, roundTrip/2)
+			}
+			time.Sleep(roundTrip)
+			for _, follower := range followers {
+				c.net.SetDelay("n1", follower, 0)
+			}
+			time.Sleep(5 * time.Second)
+		}
+		term := termOf(t, c, "n1")
+		delayHeartbeats(200*ms, "n2")
+		delayHeartbeats(200*ms, "n3")
+		for range 3 {
+			delayHeartbeats(240*ms, "n2", "n3")
+		}
+		if elections := termOf(t, c, "n1") - term; elections > 0 {
+			t.Errorf("%d elections", elections)
+		}
+	})
+}
+
 func TestFarNodesAreNotSick(t *testing.T) {
 	t.Parallel()
 	for _, topology := range []Topology{World, OneFar} {
