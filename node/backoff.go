@@ -48,10 +48,14 @@ func (n *Node) updateElectionBackoff() time.Duration {
 // and otherwise 0. It spares the elections in which the backoff would grow to that time. It must be known
 // beforehand, because Raft does not extend the timeout of an election that has begun.
 func (n *Node) slowVoteTime() time.Duration {
-	const syncsPerVote = 4 // two for the term, and two for the vote
+	const (
+		syncsPerVote = 4 // two for the term, and two for the vote
+		// The flush may have been a single stall, and a lost pre-vote waits for the whole timeout, too.
+		longest = 4 * time.Second
+	)
 	votes := syncsPerVote * n.health.ElectionFlush()
 	if votes < n.cfg.HeartbeatTimeout/2 {
 		return 0
 	}
-	return min(votes, maxElectionBackoff)
+	return min(votes, longest)
 }

@@ -10,8 +10,9 @@ import (
 // While a node leads, every command waits for at least one of its flushes.
 const slowFlush = 100 * time.Millisecond
 
-// flushMemory is how long the last flushes say something about a disk that has had nothing to do since.
-const flushMemory = 5 * time.Minute
+// flushMemory is how long the last flushes say something about a disk that has had nothing to do since. That is
+// enough to find it sick. Any longer, and a repaired disk would stay sick until somebody writes.
+const flushMemory = 10 * time.Second
 
 // flushStats tracks the latency of this node's log flushes (fsync), of which one runs at a time. It is safe
 // for concurrent use.
@@ -54,7 +55,7 @@ func (f *flushStats) get() time.Duration {
 	return f.average
 }
 
-// getLast returns the latency of the last flush that has ended, or 0 if that was long ago.
+// getLast returns the latency of the last flush that has ended, or 0 if that was over flushMemory ago.
 func (f *flushStats) getLast() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -64,11 +65,12 @@ func (f *flushStats) getLast() time.Duration {
 	return f.last[0]
 }
 
-// forgetPast restarts the average from the last flush. After a repair, it would fall only slowly while few people write.
+// forgetPast lowers the average to the last flush. After a repair, it would fall only slowly while few people write.
 func (f *flushStats) forgetPast() {
+	last := f.getLast()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.average = f.last[0]
+	f.average = min(f.average, last)
 }
 
 // takeLatest returns the mean latency since the previous call, or the age of the running flush if that is

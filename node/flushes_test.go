@@ -36,6 +36,10 @@ func TestProbesSeeEndedAndRunningFlushes(t *testing.T) {
 		want("an idle disk that is always slow", time.Second)
 		time.Sleep(2 * flushMemory)
 		want("a disk that has long been idle", 0)
+		f.forgetPast()
+		if average := f.get(); average != 0 {
+			t.Errorf("after a recovery without a flush, the average is %v", average)
+		}
 		f.begin()
 		time.Sleep(time.Minute)
 		want("a disk that hangs", time.Minute)

@@ -39,7 +39,7 @@ var sicknesses = []sickness{
 	{"processor", "runs only for a tenth of each second", (*ward).starve, "too little processor time"},
 	{"loss", "loses 30 % of the packets to and from the other nodes", func(w *ward, n *local.Node) {
 		w.disturb(n, harness.OtherNodes(w.Cluster, n), netns.Fault{Loss: 30})
-	}, ""},
+	}, "it is sick"},
 	{"mtu", "loses all packets over 1,400 bytes to and from the other nodes", func(w *ward, n *local.Node) {
 		w.disturb(n, harness.OtherNodes(w.Cluster, n), netns.Fault{MTU: 1400})
 	}, "large packets get lost"},

@@ -27,8 +27,10 @@ const (
 	mtuRounds = 3
 	// mtuGrace is how long a larger size may take after a smaller one has worked, in addition to that one's time.
 	mtuGrace = 250 * time.Millisecond
-	// mtuPause is the least time between two examinations of a path. On a congested one, they cause more timeouts.
-	mtuPause = 10 * time.Second
+	// After an examination, a path is left alone for mtuPauseFactor times as long as that took, up to mtuMaxPause.
+	// On a congested path, examinations cause further timeouts.
+	mtuPauseFactor = 10
+	mtuMaxPause    = 10 * time.Second
 	// mtuRecheck is how often a path that needs small segments is tried with larger ones again.
 	mtuRecheck = 30 * time.Second
 )
@@ -114,11 +116,12 @@ func (n *Network) suspectPath(addr string) {
 func (n *Network) examinePath(addr string) {
 	defer n.paths.remove(addr)
 	for {
+		begun := time.Now()
 		if size, found := n.findSegmentSize(addr); found && size != n.paths.get(addr).segmentSize {
 			n.changeSegmentSize(addr, size)
 		}
 		if n.paths.get(addr).segmentSize == 0 {
-			pause.For(n.ctx, mtuPause)
+			pause.For(n.ctx, min(mtuPauseFactor*time.Since(begun), mtuMaxPause))
 			return
 		}
 		if !pause.For(n.ctx, mtuRecheck) || !slices.Contains(n.dialedAddrs(), addr) {
@@ -194,7 +197,7 @@ func (n *Network) raceSegmentSizes(addr string) (best int) {
 
 // withPaddedHello returns a configuration whose first message fills even a jumbo frame of 9,000 bytes. The padding
 // is a list of application protocols, which nodes ignore. With small segments it takes more packets, so random
-// loss favors the large ones.
+// loss favors the large ones. The answer is not padded, so the way back is tested only up to about 1,500 bytes.
 func withPaddedHello(cfg *tls.Config) *tls.Config {
 	const longestName, names = 255, 36
 	padded := cfg.Clone()
