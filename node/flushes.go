@@ -10,13 +10,11 @@ import (
 // While a node leads, every command waits for at least one of its flushes.
 const slowFlush = 100 * time.Millisecond
 
-// flushMemory is how long the last flushes say something about a disk that has had nothing to do since. That is
-// enough to find it sick. Any longer, and a repaired disk would stay sick until somebody writes.
-const flushMemory = 10 * time.Second
-
 // flushStats tracks the latency of this node's log flushes (fsync), of which one runs at a time. It is safe
 // for concurrent use.
 type flushStats struct {
+	memory time.Duration // how long the last flushes say something about a disk that has had nothing to do since
+
 	mu      sync.Mutex
 	average time.Duration    // exponentially weighted moving average
 	last    [3]time.Duration // of the last flushes that have ended, the newest first
@@ -55,17 +53,19 @@ func (f *flushStats) get() time.Duration {
 	return f.average
 }
 
-// getLast returns the latency of the last flush that has ended, or 0 if that was over flushMemory ago.
+// getLast returns the latency of the last flush that has ended, or 0 if that was long ago. It remembers
+// twice as long as takeLatest. So if all disks are slow, the other nodes still say so while this one's probes do.
 func (f *flushStats) getLast() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if time.Since(f.ended) > flushMemory {
+	if time.Since(f.ended) > 2*f.memory {
 		return 0
 	}
 	return f.last[0]
 }
 
-// forgetPast lowers the average to the last flush. After a repair, it would fall only slowly while few people write.
+// forgetPast lowers the average to the result of getLast. After a repair, it would fall only slowly while few
+// people write.
 func (f *flushStats) forgetPast() {
 	last := f.getLast()
 	f.mu.Lock()
@@ -83,7 +83,7 @@ func (f *flushStats) takeLatest() time.Duration {
 	switch {
 	case f.count > 0:
 		latency = f.sum / time.Duration(f.count)
-	case time.Since(f.ended) <= flushMemory:
+	case time.Since(f.ended) <= f.memory:
 		latency = slices.Min(f.last[:])
 	}
 	f.count, f.sum = 0, 0

@@ -15,7 +15,7 @@ func (f *flushStats) setAverage(average time.Duration) {
 
 func TestProbesSeeEndedAndRunningFlushes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var f flushStats
+		f := flushStats{memory: 10 * time.Second}
 		want := func(what string, latency time.Duration) {
 			t.Helper()
 			if got := f.takeLatest(); got != latency {
@@ -34,8 +34,12 @@ func TestProbesSeeEndedAndRunningFlushes(t *testing.T) {
 		flush(2 * time.Second)
 		want("a third flush", 2*time.Second)
 		want("an idle disk that is always slow", time.Second)
-		time.Sleep(2 * flushMemory)
+		time.Sleep(f.memory + time.Second)
 		want("a disk that has long been idle", 0)
+		if last := f.getLast(); last != 2*time.Second {
+			t.Errorf("the other nodes are told of a last flush of %v", last)
+		}
+		time.Sleep(f.memory)
 		f.forgetPast()
 		if average := f.get(); average != 0 {
 			t.Errorf("after a recovery without a flush, the average is %v", average)

@@ -160,6 +160,7 @@ func newNode(cfg Config) *Node {
 	n.overviews = fair.NewCPULimiter(runtime.GOMAXPROCS(0)/2, math.MaxInt)
 	n.leader.Store(newLeadership(parley.Leader{}, "", n.started))
 	n.clientView.Store(newLeadership(parley.Leader{}, "", n.started))
+	n.flushes.memory = n.flushMemory()
 	n.health = health.NewMonitor(cfg.Name, n.slowProbe())
 	return n
 }

@@ -36,6 +36,10 @@ func (n *Node) probeInterval() time.Duration { return 2 * n.cfg.HeartbeatTimeout
 // which is about where people begin to notice.
 func (n *Node) slowProbe() time.Duration { return 2 * n.cfg.HeartbeatTimeout / 5 }
 
+// flushMemory is how long the probes count the last flushes of an idle disk. That is enough to find it sick.
+// Any longer, and a repaired disk would stay sick until somebody writes.
+func (n *Node) flushMemory() time.Duration { return 20 * n.probeInterval() }
+
 // stuckTransfer is the maximum time for which a leadership transfer may block entries. Raft
 // cancels a transfer after one or two election timeouts.
 func (n *Node) stuckTransfer() time.Duration { return 4 * n.electionTimeout() }

@@ -48,7 +48,7 @@ type Report struct {
 	Delays Delays `json:"delays,omitzero"` // of its probes
 	// Usual is a delay that a tenth of its probes have reached in a longer time, the history.
 	Usual time.Duration `json:"usual,omitempty"`
-	Flush time.Duration `json:"flush,omitempty"` // of the last entry that it has stored
+	Flush time.Duration `json:"flush,omitempty"` // of the last entry that it has stored; 0 if that was long ago
 
 	// Serving says that it is neither sick nor about to stop.
 	Serving bool `json:"serving,omitempty"`
@@ -73,7 +73,7 @@ type Situation struct {
 	Term      uint64
 	Voters    []string      // their names; they may include this node
 	Draining  bool          // this node is about to stop
-	Flush     time.Duration // how long the disk took for the last entry
+	Flush     time.Duration // how long the disk took for the last entry; 0 if that was long ago
 	RoundTrip time.Duration // to the farthest node; 0 on a LAN
 }
 
