@@ -45,8 +45,8 @@ func (n *Node) updateElectionBackoff() time.Duration {
 }
 
 // slowVoteTime returns how long the votes of a majority will take if that needs a disk that has just been slow,
-// up to a limit, and otherwise 0. It spares the elections in which the backoff would grow to that time. It must be known
-// beforehand, because Raft does not extend the timeout of an election that has begun
+// up to a limit, and otherwise 0. It spares the elections in which the backoff would grow to that time. It must
+// be known beforehand, because Raft does not extend the timeout of an election that has begun
 // (findings/raft-candidate-ignores-reloaded-timeout.sh).
 func (n *Node) slowVoteTime() time.Duration {
 	const (
