@@ -57,15 +57,18 @@ func TestLossyNodeStepsAside(t *testing.T) {
 	}
 }
 
-// This leader's heartbeats are never so late that Raft would replace it, and its own reads need only the
-// faster of its followers.
+// This leader's heartbeats are never so late that Raft would replace it. It does not find itself sick either,
+// because the reads of its followers are as slow as its own.
 func TestFollowersReplaceALeaderThatAnswersLate(t *testing.T) {
 	t.Parallel()
 	for _, nodes := range []int{3, 5} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
 			withLeader(t, nodes, LAN, func(t *testing.T, c *Cluster) {
-				for _, follower := range c.names[1:] {
-					c.net.SetDelay("n1", follower, 110*ms)
+				for _, oneWay := range []time.Duration{78 * ms, 120 * ms} { // a sudden step would end its lease
+					for _, follower := range c.names[1:] {
+						c.net.SetDelay("n1", follower, oneWay)
+					}
+					time.Sleep(500 * ms)
 				}
 				if !within(10*time.Second, func() bool { return c.leader() != "" && c.leader() != "n1" }) {
 					t.Error("n1 still leads")
