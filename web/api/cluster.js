@@ -326,9 +326,9 @@ const lacksMajority = ({ voters, up, majority }) => voters.length > 0 && up < ma
 /** @typedef {Awaited<ReturnType<typeof statusOf>>} Status */
 
 /**
- * Sends hedged requests: if a node is silent or has no majority, the next one is asked, too. The
- * first good answer counts, so a slow node is not left for one that is as slow. If there is none,
- * the node with the newest data serves.
+ * Sends hedged requests: if a node is silent, is sick or has no majority, the next one is asked, too.
+ * The first good answer counts, so a slow node is not left for one that is as slow. If there is none,
+ * a sick node serves, or else the one with the newest data.
  * @returns {Promise<Status | undefined>}
  */
 async function fetchStatus() {
@@ -336,18 +336,22 @@ async function fetchStatus() {
   const requests = [];
   /** @type {Status[]} */
   const lone = [];
+  /** @type {Status | undefined} */
+  let sick;
   const firstGood = () => Promise.any(requests).catch(() => undefined);
   const newestLone = () => lone.sort((a, b) => b.generation - a.generation || b.asOf.localeCompare(a.asOf)).at(0);
+  const fallback = () => sick ?? newestLone();
   for (let origin = serving; requests.length < origins.length; origin = nodeAfter(origin)) {
     requests.push(statusOf(origin).then(status => {
-      if (!status.alone) return status;
-      lone.push(status);
-      throw new Error('this node has no majority');
+      if (status.alone) lone.push(status);
+      else if (status.members.some(member => member.name === status.node && member.sick)) sick = status;
+      else return status;
+      throw new Error('another node may be better');
     }));
     const status = await Promise.race([firstGood(), sleep(HEDGE_MS)]);
     if (status) return status;
   }
-  return newestLone() ?? await firstGood() ?? newestLone();
+  return fallback() ?? await firstGood() ?? fallback();
 }
 
 /** @param {string} origin */

@@ -37,8 +37,8 @@ async function setNodes(nodes) {
     const method = pathname.split('/').at(-1);
     requests.push(`${name} ${method}${search}`);
     const { asOf, generation, answers = {} } = nodes[name];
-    const members = Object.entries(HOSTS)
-      .map(([other, clientAddress]) => ({ name: other, clientAddress, reachable: !asOf || other === name }));
+    const members = Object.entries(HOSTS).map(([other, clientAddress]) =>
+      ({ name: other, clientAddress, reachable: !asOf || other === name, sick: nodes[other]?.sick }));
     if (method === 'ClusterStatus') return response({ node: name, members, generation });
     return response(asOf && !search ? { class: 'NO_QUORUM' } : await answers[method] ?? {}, asOf);
   };
@@ -48,6 +48,15 @@ async function setNodes(nodes) {
 
 /** Returns the requests other than those of checks. */
 const calls = () => requests.filter(request => !/ClusterStatus|GetPolicy/.test(request));
+
+test('a sick node serves only if no other one with a majority answers', async () => {
+  const sick = { sick: 'its disk is slow' };
+  await setNodes({ n1: sick, n3: { asOf: LATER } });
+  equal([cluster.node, cluster.alone], ['n1', false]);
+  await setNodes({ n1: sick, n2: {} });
+  equal([cluster.node, cluster.alone], ['n2', false]);
+  await setNodes({ n1: {} });
+});
 
 test('a node with a majority is preferred, and then the one with the newest data', async () => {
   await setNodes({ n1: {}, n2: {}, n3: {} });
