@@ -343,9 +343,11 @@ async function fetchStatus() {
   const fallback = () => sick ?? newestLone();
   for (let origin = serving; requests.length < origins.length; origin = nodeAfter(origin)) {
     requests.push(statusOf(origin).then(status => {
+      // After the loss of the majority, any node that has one again is good enough.
+      const isSick = !cluster.alone && status.members.some(member => member.name === status.node && member.sick);
+      if (!status.alone && !isSick) return status;
       if (status.alone) lone.push(status);
-      else if (status.members.some(member => member.name === status.node && member.sick)) sick = status;
-      else return status;
+      else if (!sick || origin === serving) sick = status; // a move to another sick node would only abort the calls
       throw new Error('another node may be better');
     }));
     const status = await Promise.race([firstGood(), sleep(HEDGE_MS)]);

@@ -53,6 +53,8 @@ test('a sick node serves only if no other one with a majority answers', async ()
   const sick = { sick: 'its disk is slow' };
   await setNodes({ n1: sick, n3: { asOf: LATER } });
   equal([cluster.node, cluster.alone], ['n1', false]);
+  await setNodes({ n1: sick, n2: sick });
+  equal(cluster.node, 'n1');
   await setNodes({ n1: sick, n2: {} });
   equal([cluster.node, cluster.alone], ['n2', false]);
   await setNodes({ n1: {} });
