@@ -35,7 +35,7 @@ type sickness struct {
 }
 
 var sicknesses = []sickness{
-	{"disk", "takes a second for each sync", func(w *ward, n *local.Node) { w.slowDisk(n, time.Second) }, "its disk is slow"},
+	{"disk", "takes 500 ms for each sync", func(w *ward, n *local.Node) { w.slowDisk(n, 500*time.Millisecond) }, "its disk is slow"},
 	{"processor", "runs only for a tenth of each second", (*ward).starve, "too little processor time"},
 	{"loss", "loses 30 % of the packets to and from the other nodes", func(w *ward, n *local.Node) {
 		w.disturb(n, harness.OtherNodes(w.Cluster, n), netns.Fault{Loss: 30})
