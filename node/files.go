@@ -155,7 +155,7 @@ type fileGate struct {
 // holdForFile reports whether a command has to wait at the fileGate. If so, it takes the command
 // over, and later queues or refuses it. Otherwise the caller must queue it.
 func (p *proposer) holdForFile(c *proposal) bool {
-	send, _ := c.req.Command.(parley.Send)
+	send, _ := parley.MessageOf(c.req.Command)
 	if send.Attributes.Get(parley.AttrFile) == "" && p.fileGate.held.Load() == 0 {
 		return false
 	}

@@ -1,81 +1,85 @@
 package parley
 
-import (
-	"fmt"
-	"strconv"
-	"strings"
-)
+import "time"
 
-// MaxAlerts is the maximum number of alerts in [AttrAlerts].
-const MaxAlerts = 1000
-
-// MaxAlertTime is the latest time that an [Alert] can have. It is in the year 2286.
-const MaxAlertTime = 1e13 - 1
-
-// maxAlertsSize is the size of [MaxAlerts] encoded alerts at most, in bytes.
-const maxAlertsSize = MaxAlerts * len("0123456789abcdef,f,1234567890123,1234567890123 ")
-
-// Alert is one entry of a post in Alertmanager's format. The cluster uses it to find the message that
-// the post updates, and to decide whether the post pages. See ADR 110.
-type Alert struct {
-	Fingerprint uint64 // identifies the alert's labels
-	State       AlertState
-	// StartsAt and EndsAt are milliseconds since 1970, at most [MaxAlertTime]. 0 means unknown.
-	StartsAt, EndsAt int64
+// ListAlerts asks for the alerts of all webhooks of a room. Its members may ask. An [EventUrgent] without a
+// message says when to ask again.
+//
+// Result: [CodeOK] with Alerts and More, [CodeNoSuchUser], [CodePermissionDenied].
+type ListAlerts struct {
+	Room       string
+	By         string // the asking user. The [Service] of a login sets it
+	Skip       uint32 `cbor:",omitzero"` // how many alerts to leave out at the beginning, to get the next page
+	CountsOnly bool   `cbor:",omitzero"` // leave out all alerts, which is much cheaper
 }
 
-// AlertState says whether an [Alert] fires, and whether it should page.
-type AlertState byte
+func (ListAlerts) query() {}
 
-// The states of an alert. The values are their letters in [AttrAlerts].
+// MaxListedAlerts is the maximum number of alerts in an [AlertList].
+const MaxListedAlerts = 100
+
+// AlertList has the alerts of a room. Those that need nobody are forgotten 24 hours after their last post.
+type AlertList struct {
+	Firing      int    // the alerts that are not resolved
+	Unconfirmed int    // those of them that page
+	OnCall      string // the display name of the member on call, or ""
+	// Problems are up to ten sentences that say why the room cannot page as it should.
+	Problems []string
+	// Alerts are sorted by their status, in the order of its constants, and then newest first.
+	Alerts []ListedAlert
+	// Selection stands for all alerts that Unconfirmed counts, including those on other pages.
+	Selection AlertSelection
+}
+
+// ListedAlert is one outage in an [AlertList].
+type ListedAlert struct {
+	ID        string // 8 hexadecimal digits by which people can name it; very rarely, two have the same
+	Title     string
+	Webhook   string // the label of its webhook
+	Status    AlertStatus
+	Since     time.Time // when the cluster learned that it fires
+	Message   MessageID // the message that shows it, or 0; the room may have dropped it
+	Escalated bool      // it pages, and has gone to the whole room
+
+	ConfirmedBy string // a display name, or ""; a resolved alert can have it, too
+	ConfirmedAt time.Time
+	CanUndo     bool // undoing its confirmation would make it page
+
+	Selection AlertSelection // stands for this alert alone
+}
+
+// AlertStatus says whether a [ListedAlert] needs somebody.
+type AlertStatus string
+
+// The statuses of an alert. It fires in all but the last. The strings are part of the protocols.
 const (
-	AlertStateFiring   AlertState = 'f'
-	AlertStateUrgent   AlertState = 'u' // it fires, and pages unless its urgent message is open or was confirmed
-	AlertStateResolved AlertState = 'r'
+	AlertStatusPaging    AlertStatus = "paging"
+	AlertStatusFlapping  AlertStatus = "flapping" // it was just confirmed twice, and pages within 5 minutes
+	AlertStatusConfirmed AlertStatus = "confirmed"
+	AlertStatusSilent    AlertStatus = "silent" // its sender has not asked to page, or its webhook may not
+	AlertStatusResolved  AlertStatus = "resolved"
 )
 
-// FormatAlerts returns the value of [AttrAlerts]. Spaces separate the alerts, and commas their fields,
-// as in "5ef77f1f8a3ecfa4,u,1798156800000,0".
-func FormatAlerts(alerts []Alert) string {
-	entries := make([]string, len(alerts))
-	for i, a := range alerts {
-		entries[i] = fmt.Sprintf("%x,%c,%d,%d", a.Fingerprint, a.State, a.StartsAt, a.EndsAt)
-	}
-	return strings.Join(entries, " ")
+// AlertSelection stands for the alerts that a list, a report or a notification has counted, as they were
+// at that moment. It is opaque, has at most 64 bytes, and is not a secret.
+type AlertSelection string
+
+// ConfirmAlerts says that a user takes care of some alerts, which then stop paging. That covers those that
+// were resolved since the selection was made, but not those that have begun to page since. It needs a login.
+// Members may confirm any alert. An invited user may confirm those that name them, and so joins the room.
+//
+// The room gets a message of [KindConfirm], such as "confirmed 8 alerts", unless a quota is used up.
+//
+// Result: [CodeOK] with Count; [CodeBadRequest] with [ReasonUrgentMessageEnded] if nothing is left to change,
+// or with [ReasonBadAlert]; [CodeNoSuchUser]; [CodePermissionDenied].
+type ConfirmAlerts struct {
+	Room      string
+	Selection AlertSelection
+	// Undo removes the confirmation of one [ListedAlert] instead, so that it pages at once. Any member may.
+	Undo bool `cbor:",omitzero"`
 }
 
-// ParseAlerts is the inverse of [FormatAlerts]. ok is false if the value is malformed, or has more
-// than [MaxAlerts] alerts.
-func ParseAlerts(value string) (alerts []Alert, ok bool) {
-	if value == "" {
-		return nil, true
-	}
-	for entry := range strings.SplitSeq(value, " ") {
-		a, ok := parseAlert(entry)
-		if !ok || len(alerts) == MaxAlerts {
-			return nil, false
-		}
-		alerts = append(alerts, a)
-	}
-	return alerts, true
-}
+// Key implements [Command].
+func (c ConfirmAlerts) Key() string { return c.Room }
 
-func parseAlert(entry string) (a Alert, ok bool) {
-	fields := strings.Split(entry, ",")
-	if len(fields) != 4 || len(fields[1]) != 1 {
-		return Alert{}, false
-	}
-	state := AlertState(fields[1][0])
-	if state != AlertStateFiring && state != AlertStateUrgent && state != AlertStateResolved {
-		return Alert{}, false
-	}
-	fingerprint, err := strconv.ParseUint(fields[0], 16, 64)
-	startsAt, validStart := parseAlertTime(fields[2])
-	endsAt, validEnd := parseAlertTime(fields[3])
-	return Alert{fingerprint, state, startsAt, endsAt}, err == nil && validStart && validEnd
-}
-
-func parseAlertTime(field string) (milliseconds int64, ok bool) {
-	n, err := strconv.ParseUint(field, 10, 64)
-	return int64(n), err == nil && n <= MaxAlertTime
-}
+func (ConfirmAlerts) command() {}

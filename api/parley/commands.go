@@ -35,6 +35,8 @@ var commandTable = []CommandSpec{
 	{Number: 34, Command: ResetPassword{}, Access: AccessPublic},
 	{Number: 35, Command: BeginReset{}, Access: AccessPublic, Internal: true},
 	{Number: 36, Command: FinishReset{}, Access: AccessPublic, Internal: true},
+	{Number: 37, Command: Post{}, Access: AccessWebhook, Scope: ScopeSend},
+	{Number: 38, Command: ConfirmAlerts{}, Access: AccessLogin},
 	{Number: 50, Command: SetSSO{}, Access: AccessRoot},
 	{Number: 51, Command: Vouch{}, Access: AccessPublic, Internal: true},
 	{Number: 52, Command: LinkSSOIdentity{}, Access: AccessUser, NeedsPassword: true},
@@ -82,6 +84,10 @@ const (
 	AccessAdministrator
 	// AccessRoot allows only root; see [Actor].
 	AccessRoot
+	// AccessLogin allows users who have logged in, and not root. The command acts in their name.
+	AccessLogin
+	// AccessWebhook allows only a webhook of the room that [Command.Key] names.
+	AccessWebhook
 )
 
 var specsByType, specsByNumber = indexCommands()

@@ -23,7 +23,7 @@ type Event struct {
 	Settings     RoomSettings `cbor:",omitzero"` // EventSettings: all settings of the room
 	TopicChanged bool         `cbor:",omitzero"` // EventSettings: the topic is among the changes
 	Comment      string       `cbor:",omitzero"` // EventRole: why the user has left or was removed; see [SetRole]
-	Message      MessageID    `cbor:",omitzero"` // EventUrgent: the urgent message
+	Message      MessageID    `cbor:",omitzero"` // EventUrgent: the urgent message, or 0 for the alerts of the room
 
 	// Previous is the ID of the room's previous event, as in Result.LastEvent. With it, readers that
 	// share one view of a room can tell whether they have missed an event. Only a node's own gateways

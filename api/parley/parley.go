@@ -318,8 +318,11 @@ type Result struct {
 	Code   Code   // CodeOK, or the class of a refusal
 	Reason Reason // the exact cause of a refusal
 	Detail string // explains a refusal to people, with the value and the limit
-	// Warning says why a webhook's urgent message was stored as an ordinary one.
-	Warning string
+	// Warning tells people of a bad consequence of a command that has succeeded, such as a post that pages
+	// nobody, or a room that can no longer page.
+	Warning     string
+	Unreachable bool   // Post: an alert should page, but no working device is notified
+	Count       uint64 // ConfirmAlerts
 
 	Session     SessionID   // OpenSession
 	Index       uint64      // CodeSessionOver: a log index for the next session ID
@@ -343,6 +346,7 @@ type Result struct {
 
 	Conversations []Conversation // Conversations
 	Reports       []Report       // GetReport, PreviewReport, ListUrgent
+	Alerts        *AlertList     // ListAlerts
 	Profile       *Profile       // GetProfile
 	Test          *DeviceTest    // TestDevice
 	Rooms         []RoomSummary  // Rooms

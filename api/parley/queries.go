@@ -46,6 +46,8 @@ var queryTable = []QuerySpec{
 		Access: QueryPager, Scope: ScopeFull, Reader: replaced("By")},
 	{Number: 21, Query: ListUrgent{}, Consistency: ReadMayBeStale, Cost: CostOverview,
 		Access: QueryPrivate, Scope: ScopeRead, Reader: checked("User")},
+	{Number: 22, Query: ListAlerts{}, Consistency: ReadMayBeStale, Cost: CostOverview,
+		Access: QueryPrivate, Scope: ScopeRead, Reader: replaced("By"), RoomField: "Room"},
 	{Number: 24, Query: TestDevice{}, Consistency: ReadLinearizable, Cost: CostLow, Observable: true,
 		Access: QueryPrivate, Scope: ScopeFull, Reader: checked("User")},
 	{Number: 31, Query: Accounts{}, Consistency: ReadLinearizable, Cost: CostList,

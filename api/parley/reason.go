@@ -338,6 +338,10 @@ const (
 	ReasonNoSuchUrgentMessage Reason = "NO_SUCH_URGENT_MESSAGE"
 	// The urgent message to cancel, or behind a Confirm button, is no longer open.
 	ReasonUrgentMessageEnded Reason = "URGENT_MESSAGE_ENDED"
+	// A post has too many alerts or an invalid one, or a selection of alerts is malformed.
+	ReasonBadAlert Reason = "BAD_ALERT"
+	// The alerts of a message have begun to page again since it was sent. Confirm them in the list of alerts.
+	ReasonAlertsPageAgain Reason = "ALERTS_PAGE_AGAIN"
 	// The delay of a room's escalation is too long.
 	ReasonBadEscalation Reason = "BAD_ESCALATION"
 	// The user has no device with this ID.

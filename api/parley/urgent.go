@@ -12,8 +12,8 @@ const (
 	UrgentCanceled    UrgentState = "canceled"    // its sender or a moderator has stopped or deleted it
 	UrgentResolved    UrgentState = "resolved"    // its webhook has reported that the alerts are over
 	UrgentUnconfirmed UrgentState = "unconfirmed" // nobody has confirmed it within [UrgentFor]
-	// UrgentEnded means that its sender was banned, disabled or deleted, that its webhook was revoked, or
-	// that its conversation is gone.
+	// UrgentEnded means that its sender was banned, disabled or deleted, that its conversation is gone, or
+	// that its alerts still fire but may not page.
 	UrgentEnded UrgentState = "ended"
 )
 
@@ -66,6 +66,19 @@ type Report struct {
 
 	// EscalatesAfter is set only in a preview: the time from the message to EscalatesAt.
 	EscalatesAfter time.Duration `cbor:",omitzero"`
+
+	// Alerts is set only for a webhook: how many alerts the report is about. Such a report is open while any
+	// of them pages, and then counts only those. It has no recipients afterwards, and can open again.
+	Alerts    int            `cbor:",omitzero"`
+	Selection AlertSelection `cbor:",omitzero"` // of those alerts, while the report is open
+}
+
+// Confirmation returns the command with which a user confirms what the report is about.
+func (r *Report) Confirmation(user string) Command {
+	if r.Selection != "" {
+		return ConfirmAlerts{Room: r.Conversation, Selection: r.Selection}
+	}
+	return Confirmation(user, r.Conversation, r.Message.ID)
 }
 
 // MaxReportNames is how many recipients a [Report] names. It only counts the others.
@@ -123,7 +136,7 @@ var UrgentNeedsLogin = Result{
 
 // GetReport asks for the report of an urgent message. The members of its room may, and the invited users
 // whom it names; for a direct message, the two users. The cluster keeps the reports of all open
-// messages, and of the newest 4,096 that have ended.
+// messages, and of the newest 4,096 that have ended. That of a webhook lasts as long as its alerts.
 //
 // Result: [CodeOK] with one of Reports, [CodeNoSuchUser] with [ReasonNoSuchReport].
 type GetReport struct {
@@ -149,12 +162,13 @@ type PreviewReport struct {
 
 // ListUrgent asks for the open urgent messages of others that are currently meant for a user, who has not
 // muted them. It returns at most [MaxListedUrgent], oldest first. If there are more, their senders take
-// turns, and a webhook counts as its creator. [EventUrgent] says when to ask again.
+// turns. Up to as many reports of webhooks follow, one for each. Their messages sum up the alerts, as in
+// "DiskFull on db-1, and 7 more", and have the ID of the newest. [EventUrgent] says when to ask again.
 //
 // Result: [CodeOK] with Reports and Incarnation, [CodeNoSuchUser].
 type ListUrgent struct{ User string }
 
-// MaxListedUrgent is the maximum number of reports that [ListUrgent] returns.
+// MaxListedUrgent is the maximum number of reports that [ListUrgent] returns of people, and of webhooks.
 const MaxListedUrgent = 50
 
 func (GetReport) query()     {}

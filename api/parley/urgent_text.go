@@ -182,7 +182,7 @@ func describeDelay(d time.Duration) string {
 
 func (r *Report) describeUnreachable() string {
 	switch {
-	case r.Reachable:
+	case r.Reachable, r.hasEnded() && r.Alerts > 0:
 		return ""
 	case r.hasEnded():
 		return "Nobody is known to have been reached"

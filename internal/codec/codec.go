@@ -36,8 +36,9 @@ func Marshal(v any) ([]byte, error) { return encoder.Marshal(v) }
 // Decoder decodes what [Marshal] has encoded. It is safe for concurrent use.
 type Decoder struct{ mode cbor.DecMode }
 
-// MaxRequestList is the maximum number of elements in a list or a map for [Requests].
-const MaxRequestList = 256
+// MaxRequestList is the maximum number of elements in a list or a map for [Requests]. The longest list has
+// the alerts of a post.
+const MaxRequestList = 1000
 
 var (
 	// Requests decodes commands and queries from untrusted clients. It is strict, because an

@@ -262,7 +262,7 @@ func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Res
 	case rights.NeedsPassword && (s.byToken() || s.ticket) && !s.addsTokenWithoutPassword(c):
 		return needsPasswordLogin
 	}
-	send, ok := c.(parley.Send)
+	send, ok := parley.MessageOf(c)
 	if !ok {
 		return s.permitScope(rights.Scope)
 	}

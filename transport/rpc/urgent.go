@@ -53,6 +53,8 @@ func toReport(r *parley.Report, zone *time.Location) *parleyv1.Report {
 		Escalated:    r.Escalated,
 		Invited:      r.Invited,
 		Text:         r.Text(zone),
+		Alerts:       uint32(r.Alerts),
+		Selection:    string(r.Selection),
 	}
 	if r.Message != nil {
 		out.Message = toMessage(*r.Message)
