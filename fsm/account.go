@@ -131,9 +131,6 @@ func (c *deleteUserCmd) apply(st *state, from origin) reply {
 	}
 	st.abortUrgent("its sender was deleted", func(u *urgentMessage) bool { return u.Sender == c.Name })
 	st.abortUrgent("its recipient was deleted", func(u *urgentMessage) bool { return u.To == c.Name })
-	st.abortUrgent("the creator of its webhook was deleted", func(u *urgentMessage) bool {
-		return u.Creator == c.Name && !u.CreatorGone
-	})
 	for _, u := range st.urgent {
 		st.dropReach(u, c.Name) // or it would count for a later user of this name
 	}

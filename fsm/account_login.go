@@ -148,10 +148,10 @@ func (st *state) cacheLogin(name string, l *login) {
 func (st *state) putLogin(name string, l *login) {
 	st.setAccountRecord(loginKey(name), string(l.append(nil)))
 	st.cacheLogin(name, l.clone())
-	delete(st.disabled, name)
-	if l.disabled {
-		st.disabled[strings.Clone(name)] = true
+	if isRoom(name) {
+		st.unsettle(name)
 	}
+	st.setDisabled(name, l.disabled)
 	delete(st.administrators, name)
 	if l.administrator {
 		st.administrators[strings.Clone(name)] = true
@@ -169,7 +169,21 @@ func (st *state) dropLogin(name string) {
 	st.setAccountRecord(loginKey(name), "")
 	st.cacheLogin(name, nil)
 	delete(st.administrators, name)
-	delete(st.disabled, name)
+	st.setDisabled(name, false)
+}
+
+// setDisabled updates the index of disabled users. For paging, such a user counts as having left all rooms.
+func (st *state) setDisabled(user string, disabled bool) {
+	if disabled == st.disabled[user] {
+		return
+	}
+	delete(st.disabled, user)
+	if disabled {
+		st.disabled[strings.Clone(user)] = true
+	}
+	for _, room := range st.joined[user] {
+		st.unsettleIfPaging(room, user) // a user who is enabled again has nothing left to release
+	}
 }
 
 // loginIsValid reports whether the password, SSO identity or token with which a user or a

@@ -41,6 +41,9 @@ func (c *setPolicyCmd) apply(st *state, _ origin) reply {
 func (st *state) putPolicy(p parley.Policy) {
 	wereOn := st.notificationsOn()
 	st.policy = p
+	for room := range st.rooms { // the policy decides which devices work
+		st.unsettleIfPaging(room)
+	}
 	if st.notificationsOn() != wereOn {
 		st.resetNotifications()
 	}

@@ -98,6 +98,11 @@ func (all *profiles) set(user string, it profileItem) {
 func (st *state) putItem(user string, it profileItem) {
 	if st.profiles.of[user].item(it.key) != it {
 		st.tellProfileChanged(user)
+		if it.isDevice() || strings.HasPrefix(it.key, parley.ItemMuted) {
+			for _, room := range st.joined[user] {
+				st.unsettleIfPaging(room)
+			}
+		}
 	}
 	was := st.notificationsOn()
 	st.profiles.set(strings.Clone(user), it)

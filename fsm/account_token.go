@@ -94,22 +94,13 @@ func (st *state) copyTokens(name string) []token {
 	return nil
 }
 
-// removeTokens removes the matching tokens of a user or a room, and returns them. The urgent messages
-// of a webhook end with it.
+// removeTokens removes the matching tokens of a user or a room, and returns them.
 func (st *state) removeTokens(name string, match func(token) bool) []token {
 	removed := slices.DeleteFunc(st.copyTokens(name), func(t token) bool { return !match(t) })
 	if len(removed) > 0 {
 		updated := *st.login(name)
 		updated.tokens = slices.DeleteFunc(st.copyTokens(name), match)
 		st.putLogin(name, &updated)
-		st.forgetRemovedWebhooks(name)
-	}
-	for _, t := range removed {
-		if isRoom(name) {
-			st.abortUrgent("its webhook was revoked", func(u *urgentMessage) bool {
-				return u.Sender == name && u.Credential == uint64(t.hash.ID())
-			})
-		}
 	}
 	return removed
 }

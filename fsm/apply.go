@@ -1,6 +1,10 @@
 package fsm
 
-import "github.com/parley-chat/parley/api/parley"
+import (
+	"cmp"
+
+	"github.com/parley-chat/parley/api/parley"
+)
 
 // apply applies one command to the state, at most once if it is part of a session. The reply
 // depends only on the state and the command, so it is the same on every node. After a storage
@@ -21,7 +25,9 @@ func perform(st *state, o *op) reply {
 		return o.send.apply(st, o.origin)
 	}
 	st.recent.command = o.pos
-	return o.command.apply(st, o.origin)
+	rep := o.command.apply(st, o.origin)
+	rep.warning = cmp.Or(rep.warning, st.settleRooms(o.pos))
+	return rep
 }
 
 // A command has one position, which is the ID of either its message or its events: a watch could not
@@ -46,6 +52,7 @@ func (st *state) runFollowUps(index uint64, commands int) {
 		for i := 0; i < len(st.followUps) && next < entryPositions; i++ { // a follow-up can add more
 			st.recent.command = position(index, next)
 			st.followUps[i](st.recent.command)
+			st.settleRooms(st.recent.command)
 			next++
 		}
 		st.followUps = nil
@@ -53,5 +60,6 @@ func (st *state) runFollowUps(index uint64, commands int) {
 	run()
 	// Events are not replicated, so they come last, where they cannot shift the position of a message.
 	st.scheduleUrgentEvents()
+	st.finishAlerts()
 	run()
 }

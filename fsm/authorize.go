@@ -16,6 +16,8 @@ func authorize(st *state, o *op) reply {
 	switch {
 	case !fromClient:
 		return reply{}
+	case rowOf(c).rights.Access == parley.AccessWebhook && o.as.isWebhook() && o.as.name == c.Key():
+		return reply{}
 	case o.as.isWebhook(): // webhooks can only send messages
 		return refusedRoleTooLow
 	}
@@ -33,6 +35,11 @@ func authorize(st *state, o *op) reply {
 			return reply{}
 		}
 		return refusedAdminRequired
+	case parley.AccessLogin:
+		if o.as.kind == asUser {
+			return reply{}
+		}
+		return refusedConfirmNeedsLogin
 	case parley.AccessRoot:
 		if o.as.kind == asRoot {
 			return reply{}

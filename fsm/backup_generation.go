@@ -99,6 +99,7 @@ func (f *FSM) BeginGeneration(server raft.Server, now time.Time, revokeTokens bo
 	clear(st.mutableNodes())
 	st.keepOnlyKey(string(server.ID), index)
 	st.putTicketKey("") // invalidates all tickets; the first leader sets a new key
+	st.dropOutdatedAlerts(now.Sub(timeOf(st.now)), revokeTokens)
 	st.now = now.UnixNano()
 	st.endOutdatedUrgent(now)
 	st.generation = index
@@ -118,6 +119,25 @@ func (st *state) endOutdatedUrgent(now time.Time) {
 		}
 	}
 	st.unannounced = nil // the new cluster has no watches yet
+}
+
+// dropOutdatedAlerts forgets all alerts if their webhooks are revoked, or if the data is so old that they are
+// probably over. After a shorter time they go on paging, because some senders never repeat an alert.
+func (st *state) dropOutdatedAlerts(age time.Duration, revoked bool) {
+	for _, t := range st.alerts.tables {
+		if revoked {
+			st.dropTable(t)
+		} else if age >= forgetAlertAfter {
+			st.clearTable(t)
+		}
+	}
+	for name, r := range st.rooms {
+		if r.onCall != "" && !st.hasWorkingDevice(r.onCall) {
+			r.told.NoDevice = true // so that the list of alerts says so; there is no log entry for a notice
+			st.putRoom(name, r)
+		}
+	}
+	st.unsettled, st.changedAlertRooms = nil, nil
 }
 
 // keepOnlyKey treats all nodes but one as removed at the given index, because they may have been stolen.

@@ -60,6 +60,8 @@ var commandTable = indexCommands(map[opKind]command{
 	24: new(setDisabledCmd),
 	27: new(setProfileCmd),
 	40: new(confirmByLinkCmd),
+	44: new(postCmd),
+	45: new(confirmAlertsCmd),
 	51: new(setAdministratorCmd),
 	52: new(enableBrowserPushCmd),
 	53: new(addResetCmd),

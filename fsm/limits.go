@@ -37,14 +37,20 @@ const (
 	maxProfile       = 64 << 10  // bytes of a user's profile
 	maxProfiles      = 64 << 20  // bytes of all profiles, which are in memory
 	maxDevices       = 10        // devices that one user can register for notifications
-	maxUrgentOfUser  = 20        // open urgent messages of one person, including the person's webhooks
+	maxUrgentOfUser  = 20        // open urgent messages of one person
 	manyUrgent       = 5000      // open urgent messages in the cluster, from which on each person may have only one
 	maxEdits         = 20        // edits of one message
 	maxLaterEdits    = 10_000    // edits of newer messages that a new edit may shift in the sorted edit index
 	maxKeys          = 4000      // newest messages of a room whose retries are found by parley.AttrKey
-	maxWebhookAlerts = 1 << 20   // bytes of memory for the alerts of one webhook: about 5,000 messages with one each
-	maxAlerts        = 128 << 20 // the same for all webhooks
 	maxWebhooks      = 256       // webhooks of one room
+	manyWebhooks     = 100_000   // webhooks in the cluster, from which on each room may have only two; 600 bytes of memory each
+	maxWebhookAlerts = 5000      // series of alerts of one webhook; each has about 1 KiB of memory
+	fewWebhookAlerts = 100       // the same while its room or the cluster has many
+	manyRoomAlerts   = 10_000    // series in one room; a change of its settings visits them all
+	maxAlerts        = 200_000   // series in the cluster
+	maxOutages       = 8         // outages that a series remembers
+	maxAlertMessages = 8         // messages through which an alert can be confirmed
+	maxAlertNames    = 20        // people whom an alert can name
 )
 
 // NoDMHistory is the value of Limits.DMHistory that turns DM histories off. A direct message is

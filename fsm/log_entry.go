@@ -86,6 +86,14 @@ func (b *Batch) addRequest(o *op, r parley.Request, file *ReplicatedFile) (rep r
 	if rep.refused() {
 		return rep
 	}
+	if post, ok := postOf(r.Command, &o.as); ok {
+		c := &postCmd{post, file}
+		if rep := c.check(o.as); rep.refused() {
+			return rep
+		}
+		o.command = c
+		return b.add(o)
+	}
 	if send, ok := r.Command.(parley.Send); ok {
 		checked, rep := checkSend(send, r.As, file)
 		if !rep.refused() {

@@ -44,7 +44,7 @@ func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 	return responses
 }
 
-// ApplyEntries is ApplyBatch. It also reports whether the entries had no other commands than Send and Ack,
+// ApplyEntries is ApplyBatch. It also reports whether the entries had no other commands than Send, Post and Ack,
 // which change nobody's rights.
 func (f *FSM) ApplyEntries(logs []*raft.Log) (responses []any, onlyMessages bool) {
 	responses = make([]any, len(logs))
@@ -65,7 +65,7 @@ func (f *FSM) ApplyEntries(logs []*raft.Log) (responses []any, onlyMessages bool
 func areMessages(ops []op) bool {
 	for i := range ops {
 		switch ops[i].command.(type) {
-		case nil, *ackCmd: // nil is a Send
+		case nil, *postCmd, *ackCmd: // nil is a Send
 		default:
 			return false
 		}

@@ -317,7 +317,6 @@ func (st *state) removeMailbox(box *mailbox) {
 	c.deleted = true
 	st.recordNameChange(c)
 	st.dropLogin(c.name)
-	st.forgetRemovedWebhooks(c.name)
 	st.recent.forget(c.name)
 	st.recentUrgent.forget(c.name)
 	st.directory.remove(box)

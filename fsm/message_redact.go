@@ -118,6 +118,7 @@ func (st *state) redactAt(in parley.Incarnation, pos uint64, by string) {
 		st.endUrgent(u.ID, parley.Outcome{State: parley.UrgentCanceled, By: cmp.Or(by, u.From)})
 	}
 	st.redactReport(parley.MessageID(pos &^ copyMask))
+	st.redactAlerts(parley.MessageID(pos))
 	st.detachFile(pos)
 	if st.redacted[pos] == nil {
 		r := &redaction{pos, by}

@@ -23,23 +23,27 @@ type sendCmd struct {
 	editOf  uint64 // ID of the message that this one edits, or 0; set by apply
 	keyHash uint64 // hash of the sending webhook and its parley.AttrKey, or 0; set by apply
 
-	alerts   *alertPost // the parley.AttrAlerts of a webhook's message, or nil; set by apply
-	notPaged reason     // why a webhook's urgent message has become an ordinary one, or 0; set by apply
+	alerts *alertPost // the post with alerts that the message shows, or nil
 
 	candidates string // parley.AttrMentions as it was logged, see mentionCandidates; set by apply
 
 	participants // set by apply
+}
 
-	remarkOnly bool // an edit by which the cluster adds a remark; it leaves an urgent message as it is
+// composeSend returns a message in the name of the user or the webhook behind a command.
+func (st *state) composeSend(from origin, to string, attrs parley.Attributes, body string) *sendCmd {
+	sender := st.displayName(from.as.name, from.as.name)
+	return &sendCmd{origin: from, to: to, text: sender + string(attrs) + body, senderLen: len(sender), attrLen: len(attrs)}
 }
 
 func (send *sendCmd) apply(st *state, from origin) reply {
 	send.origin = from
-	rep := send.store(st)
-	if rep.refused() && send.as.isWebhook() {
-		st.resolveDespiteRefusal(send)
+	if send.attrLen > 0 && stopsUrgent(send.attributes().Kind()) {
+		if rep, handled := st.stopAlertMessage(send); handled {
+			return rep
+		}
 	}
-	return rep
+	return send.store(st)
 }
 
 // store stores the message if the recipient exists, the sender may send to it, and the quotas allow
@@ -64,6 +68,11 @@ func (send *sendCmd) store(st *state) reply {
 	if rep := st.admitFile(send); rep.refused() {
 		return rep
 	}
+	return st.storeIfItFits(send, box, r, deletion)
+}
+
+// storeIfItFits is the part of store that follows the checks of the sender's rights.
+func (st *state) storeIfItFits(send *sendCmd, box *mailbox, r *room, deletion redaction) reply {
 	evict, rep := st.planSpace(send, box, r)
 	// Nothing that is full may keep an urgent message notifying. Each of them is stopped only once.
 	mustFit := send.attrLen > 0 && st.urgentStoppedBy(send) != nil
@@ -86,12 +95,7 @@ func (send *sendCmd) store(st *state) reply {
 	if send.alerts != nil {
 		st.trackAlerts(send, parley.MessageID(cmp.Or(send.editOf, send.pos)))
 	}
-	return send.replyWith(parley.MessageID(send.pos))
-}
-
-// replyWith returns the reply that tells the sender under which ID its message is stored.
-func (send *sendCmd) replyWith(id parley.MessageID) reply {
-	return reply{reason: reasonMessage, value: uint64(id), size: uint32(send.notPaged)}
+	return reply{reason: reasonMessage, value: send.pos}
 }
 
 // isAllowedOnFullDisk reports whether a message is accepted although the disk is nearly full. Users
@@ -115,7 +119,6 @@ func (st *state) prepareSend(send *sendCmd, box *mailbox, r *room) (rep reply, d
 	fromWebhook := send.as.isWebhook()
 	if fromWebhook {
 		st.addWebhookAttributes(send)
-		send.alerts = send.takeAlerts()
 	}
 	switch kind := send.attributes().Kind(); {
 	case fromWebhook && send.attributes().IsText():

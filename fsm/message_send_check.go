@@ -35,10 +35,6 @@ func checkSend(c parley.Send, as *parley.Actor, file *ReplicatedFile) (checked c
 	if c.Attributes.Kind() == parley.KindRedaction {
 		c.Attributes = redactionAttributes(c.Attributes)
 	}
-	fromWebhook := as != nil && isRoom(as.User)
-	if c.Attributes.Get(parley.AttrAlerts) != "" && (!fromWebhook || c.Attributes.Kind() != parley.KindNotice) {
-		c.Attributes = c.Attributes.With(map[string]string{parley.AttrAlerts: ""})
-	}
 	c.Attributes = loggedAttributes(c, file)
 	checked.Send = c
 	if rep := checked.checkSender(as); rep.refused() {

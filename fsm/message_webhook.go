@@ -44,7 +44,7 @@ func (st *state) addWebhook(creator string, t token) reply {
 		return refusedUrgentNeedsModerator
 	}
 	webhooks := slices.DeleteFunc(st.copyTokens(t.room), func(old token) bool { return expired(old.expires, st.now) })
-	if quota := webhookQuota(t.member.role); uint64(len(webhooks)) >= quota {
+	if quota := webhookQuota(t.member.role, len(st.alerts.tables)); uint64(len(webhooks)) >= quota {
 		return refusedTooManyWebhooks.withValue(quota)
 	}
 	if st.login(t.room).token(t.hash.ID()) != nil {
@@ -57,7 +57,6 @@ func (st *state) addWebhook(creator string, t token) reply {
 // putWebhooks replaces all webhooks of a room.
 func (st *state) putWebhooks(room string, webhooks []token) {
 	st.putLogin(room, &login{incarnation: st.directory.get(room).incarnation, tokens: webhooks})
-	st.forgetRemovedWebhooks(room)
 }
 
 // removeWebhooks revokes the matching webhooks of a room, and removes them from their creators'
@@ -112,7 +111,7 @@ func (st *state) announceWebhooksLeftBehind(user, what string) {
 		}
 	}
 	text := st.displayName(user, user) + " was " + what + ". The webhooks that this user has created for this room still work. " +
-		"A moderator can replace and revoke them."
+		"A moderator can take them over, or replace and revoke them."
 	for _, room := range rooms {
 		st.postNotice(notice{to: room, text: text})
 	}
@@ -139,20 +138,12 @@ func (st *state) prepareWebhookText(send *sendCmd, box *mailbox, r *room) (rep r
 	if send.attributes().Get(parley.AttrKey) != "" {
 		send.keyHash = send.hashKey()
 	}
-	body := send.body()
-	if send.attributes().Urgent() {
-		st.admitPage(send, r)
-	}
 	pos := st.editIndexes[box.incarnation].withKey(send.keyHash)
 	if pos == 0 {
 		return reply{}, false
 	}
-	switch first := st.publicMessage(pos); {
-	case !st.isAuthor(send, first) || timeOf(st.now).Sub(first.Time) >= retryWindow:
-		return reply{}, false
-	case first.Body == send.body() && first.Attributes.Urgent() == send.attributes().Urgent():
-		return send.replyWith(first.ID), true
-	case first.Body == body && first.Attributes.Urgent(): // the first try has used up the quota
+	first := st.publicMessage(pos)
+	if st.isAuthor(send, first) && timeOf(st.now).Sub(first.Time) < retryWindow && first.Body == send.body() {
 		return reply{reason: reasonMessage, value: uint64(first.ID)}, true
 	}
 	return reply{}, false

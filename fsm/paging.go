@@ -11,8 +11,9 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 )
 
-// Paging. This file has the life cycle of an urgent message. The files paging_*.go have the alerts that
-// cause one, its recipients, their devices, and its confirmation. See ADR 108. These invariants hold:
+// Paging. This file has the life cycle of a person's urgent message. Webhooks page through alerts instead
+// (alert.go). The files paging_*.go have what both share: recipients, their devices, reports and Confirm buttons.
+// See ADR 108. These invariants hold:
 //
 //   - An urgent message is open from when it is stored until endUrgent, even if its room evicts the text.
 //   - While it is open, its recipients and who can be reached are derived from the state whenever they are
@@ -27,18 +28,9 @@ import (
 // reminders continue even if the room evicts it. The exported fields are stored as CBOR.
 type urgentMessage struct {
 	Urgent
-
-	To          string // the case-folded name of the room or the recipient
-	Sender      string // the case-folded name of the sender; for a webhook, of its room
-	Creator     string // the person who is charged for it: the sender, or the creator of the webhook
-	CreatorGone bool   `cbor:",omitempty"` // the creator was deleted before, so a user of that name is somebody else
-	Credential  uint64 // of the sender's login; for a webhook, the ID of its token
-	Attributes  parley.Attributes
-
-	Named      []string // the case-folded names after an @ in the latest text; there need be no such users
-	NamesAll   bool     // the latest text has "@all"
-	Restricted bool     // the sender may not mention everybody, so it never goes to the whole room
-	Escalated  bool
+	addressing
+	Credential uint64 // of the sender's login
+	Attributes parley.Attributes
 
 	// Only an open message has these.
 	Excerpt string           // the beginning of the latest text
@@ -62,8 +54,9 @@ const (
 // maxFinalReports is how many urgent messages the state remembers after their end.
 const maxFinalReports = 4096
 
-func (u *urgentMessage) isOpen() bool      { return u.Outcome.State == parley.UrgentOpen }
-func (u *urgentMessage) fromWebhook() bool { return isRoom(u.Sender) }
+func (u *urgentMessage) isOpen() bool { return u.Outcome.State == parley.UrgentOpen }
+
+func (u *urgentMessage) sender() string { return u.Sender }
 
 // names reports whether the latest text of the message names a user.
 func (u *urgentMessage) names(user string) bool { return slices.Contains(u.Named, user) }
@@ -223,23 +216,19 @@ func (st *state) expireUrgent(id parley.MessageID) {
 }
 
 // postUrgentNotice says in the conversation of an urgent message what has become of it, in a way that
-// notifies its sender, or the creator of its webhook. If the conversation is gone, the notice goes to whoever
+// notifies its sender. If the conversation is gone, the notice goes to whoever
 // is left. It does not quote the message, because nobody could delete the quote.
 func (st *state) postUrgentNotice(u *urgentMessage, predicate string) {
-	from := u.From
-	if u.fromWebhook() {
-		from = "a webhook"
-	}
 	st.followUp(func(pos uint64) {
-		n := notice{re: u.ID, text: "The urgent message from " + from + " " + predicate + "."}
+		n := notice{re: u.ID, text: "The urgent message from " + u.From + " " + predicate + "."}
 		switch {
 		case isRoom(u.To) && st.existedAt(u.To, u.ID):
 			n.to = u.To
-			if !u.CreatorGone && st.existedAt(u.Creator, u.ID) {
-				n.mention = u.Creator
+			if st.existedAt(u.Sender, u.ID) {
+				n.mention = u.Sender
 			}
-		case !u.CreatorGone && st.existedAt(u.Creator, u.ID):
-			n.to = u.Creator
+		case st.existedAt(u.Sender, u.ID):
+			n.to = u.Sender
 			if st.existedAt(u.To, u.ID) {
 				n.peer = u.To
 			}
@@ -284,37 +273,44 @@ func (st *state) scheduleUrgentEvents() {
 // tellUrgent sends the event for an urgent message to the two users of a direct message. In a room, it
 // sends it to the members, to the invited users whom the message names, and to others.
 func (st *state) tellUrgent(u *urgentMessage, others []string) {
-	tell := func(kind EventKind, key, conversation string) {
-		box := st.directory.get(key)
-		if box == nil || conversation == "" {
-			return
-		}
-		var subject parley.Incarnation
-		if kind == EventForUser {
-			subject = box.incarnation
-		}
-		e := &parley.Event{Kind: parley.EventUrgent, Conversation: conversation, Message: u.ID}
-		st.logEventIn(&st.recentUrgent, kind, box, subject, e)
-	}
-	if !isRoom(u.To) {
-		tell(EventForUser, u.To, u.From)
+	switch {
+	case st.rooms[u.To] != nil:
+		st.tellUrgentInRoom(u.To, u.ID, append(others, st.invitedAddressees(u)...))
+	case !isRoom(u.To):
+		st.logUrgentEvent(u.To, u.From, u.ID)
 		if u.Sender != u.To {
-			tell(EventForUser, u.Sender, st.displayName(u.Sender, u.To))
+			st.logUrgentEvent(u.Sender, st.displayName(u.Sender, u.To), u.ID)
 		}
-		return
 	}
-	r, conversation := st.rooms[u.To], st.displayName(u.To, u.To)
+}
+
+// tellUrgentInRoom sends a [parley.EventUrgent] to the members of a room, if it still exists, and to others.
+func (st *state) tellUrgentInRoom(room string, id parley.MessageID, others []string) {
+	r, conversation := st.rooms[room], st.displayName(room, room)
 	if r == nil {
 		return
 	}
-	tell(EventForMembers, u.To, conversation)
-	others = append(others, st.invitedAddressees(u)...)
+	st.logUrgentEvent(room, conversation, id)
 	slices.Sort(others)
 	for _, user := range slices.Compact(others) {
 		if r.members[user].role < parley.RoomMember {
-			tell(EventForUser, user, conversation)
+			st.logUrgentEvent(user, conversation, id)
 		}
 	}
+}
+
+// logUrgentEvent sends a [parley.EventUrgent] to a user, or to the members of a room.
+func (st *state) logUrgentEvent(to, conversation string, id parley.MessageID) {
+	box := st.directory.get(to)
+	if box == nil || conversation == "" {
+		return
+	}
+	kind, subject := EventForUser, box.incarnation
+	if isRoom(to) {
+		kind, subject = EventForMembers, 0
+	}
+	e := &parley.Event{Kind: parley.EventUrgent, Conversation: conversation, Message: id}
+	st.logEventIn(&st.recentUrgent, kind, box, subject, e)
 }
 
 // invitedAddressees returns the users whom an urgent message names, and who are only invited to its room.
@@ -357,5 +353,5 @@ func (st *state) announceable(match func(*urgentMessage) bool) []*urgentMessage 
 			matching = append(matching, u)
 		}
 	}
-	return chooseListed(matching)
+	return chooseListed(matching, (*urgentMessage).sender)
 }

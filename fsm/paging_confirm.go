@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/binary"
+	"slices"
 
 	"github.com/parley-chat/parley/api/parley"
 )
@@ -16,16 +17,22 @@ func (st *state) stopUrgent(u *urgentMessage, send *sendCmd) {
 	if send.attributes().Kind() == parley.KindConfirm {
 		outcome.State, outcome.Via = parley.UrgentConfirmed, send.attributes().Get(parley.AttrVia)
 	}
-	if r := st.rooms[u.To]; r != nil && r.members[send.sender()].role == parley.RoomInvited {
-		as, user := send.as, send.sender()
-		st.followUp(func(pos uint64) {
-			if st.rooms[u.To] == r && r.members[user].role == parley.RoomInvited {
-				join := setRoleCmd{parley.SetRole{Room: u.To, By: user, Role: parley.RoomMember}}
-				join.apply(st, origin{as, pos})
-			}
-		})
-	}
+	st.joinIfInvited(send.as, u.To)
 	st.endUrgent(u.ID, outcome)
+}
+
+// joinIfInvited lets a user who has logged in join a conversation, if that is a room which has invited the user.
+func (st *state) joinIfInvited(as actor, conversation string) {
+	r := st.rooms[conversation]
+	if r == nil || r.members[as.name].role != parley.RoomInvited {
+		return
+	}
+	st.followUp(func(pos uint64) {
+		if st.rooms[conversation] == r && r.members[as.name].role == parley.RoomInvited {
+			join := setRoleCmd{parley.SetRole{Room: conversation, By: as.name, Role: parley.RoomMember}}
+			join.apply(st, origin{as, pos})
+		}
+	})
 }
 
 // stopsUrgent reports whether messages of a kind end an urgent message.
@@ -50,7 +57,7 @@ func (st *state) urgentStoppedBy(send *sendCmd) *urgentMessage {
 // A message can still be confirmed after it has ended, so several people can confirm the same one.
 func (st *state) admitStop(send *sendCmd, r *room) reply {
 	u := st.urgentStoppedBy(send)
-	if u != nil && send.as.kind == asUser && u.isFrom(send) {
+	if u != nil && send.as.kind == asUser && u.Sender == send.sender() {
 		send.text = send.senderName() + string(send.attributes()) + stopBodies[parley.KindCancel]
 		send.setAttributes(map[string]string{parley.AttrKind: parley.KindCancel})
 		return reply{}
@@ -75,18 +82,29 @@ func (st *state) admitStop(send *sendCmd, r *room) reply {
 
 // The secret behind a Confirm button is stored nowhere. It is base64 of
 //
-//	HMAC-SHA256, cut to 16 bytes | message ID, 8 bytes | deviceState.added, 8 bytes | case-folded name of the user
+//	HMAC-SHA256, cut to 16 bytes | confirmClaim | case-folded name of the user
 //
 // The HMAC covers the rest, and has the key that signs tickets. See ADR 109.
-const (
-	confirmMACSize = 16
-	confirmNumbers = 16 // bytes
-)
+const confirmMACSize = 16
+
+// confirmClaim says what a Confirm button confirms, and on which device it is.
+type confirmClaim struct {
+	ID     parley.MessageID // of an urgent message, or of a table of alerts
+	View   AlertView        // zero for an urgent message
+	Device uint64           // deviceState.Added
+}
 
 func (st *state) signConfirmLink(claim []byte) []byte {
 	mac := hmac.New(sha256.New, []byte("confirm\x00"+st.ticketKey)) // the prefix keeps it from signing a ticket
 	mac.Write(claim)
 	return mac.Sum(nil)[:confirmMACSize]
+}
+
+// ConfirmKeyID returns a short text that changes with the key that signs Confirm buttons. It is not a secret.
+func (f *FSM) ConfirmKeyID() string {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return base64.RawURLEncoding.EncodeToString(f.st.signConfirmLink(nil)[:6])
 }
 
 // mayConfirmByLink reports whether a user may have Confirm buttons. Without a password, anybody could
@@ -96,75 +114,71 @@ func (st *state) mayConfirmByLink(user string) bool {
 	return st.ticketKey != "" && len(devices) > 0 && !devices[0].device.Unprotected && !st.disabled[user]
 }
 
-// ConfirmSecret returns the secret with which a device of a user can confirm an urgent message; see
-// [parley.ConfirmByLink]. The user's name is case-folded, and key is that of the device's profile
-// item. It returns "" if there is no such device, or the user has no password.
-func (f *FSM) ConfirmSecret(user, key string, id parley.MessageID) string {
+// ConfirmSecret returns the secret with which a device of a user can confirm the urgent message with an ID, or
+// a view of the table of alerts with that ID; see [parley.ConfirmByLink]. The user's name is case-folded, and key is
+// that of the device's profile item. It returns "" if there is no such device, or the user has no password.
+func (f *FSM) ConfirmSecret(user, key string, id parley.MessageID, view AlertView) string {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	d := f.st.profiles.of[user].item(key).device
 	if d == nil || !f.st.mayConfirmByLink(user) {
 		return ""
 	}
-	claim := binary.BigEndian.AppendUint64(nil, uint64(id))
-	claim = binary.BigEndian.AppendUint64(claim, d.Added)
+	claim, _ := binary.Append(nil, binary.BigEndian, confirmClaim{id, view, d.Added}) // cannot fail: its size is fixed
 	claim = append(claim, user...)
 	return base64.RawURLEncoding.EncodeToString(append(f.st.signConfirmLink(claim), claim...))
 }
 
-// openConfirmLink returns the user and the message that a secret is for. ok is false if it is forged, or
-// if its device or its user's login has ended.
-func (st *state) openConfirmLink(secret parley.Secret) (user string, id parley.MessageID, ok bool) {
+// openConfirmLink returns the user and the claim of a secret. ok is false if it is forged, or if its device or
+// its user's login has ended.
+func (st *state) openConfirmLink(secret parley.Secret) (user string, claim confirmClaim, ok bool) {
 	b, err := base64.RawURLEncoding.DecodeString(string(secret))
-	if err != nil || len(b) <= confirmMACSize+confirmNumbers {
-		return "", 0, false
+	if err != nil || len(b) < confirmMACSize {
+		return "", claim, false
 	}
-	mac, claim := b[:confirmMACSize], b[confirmMACSize:]
-	id, added := parley.MessageID(binary.BigEndian.Uint64(claim)), binary.BigEndian.Uint64(claim[8:])
-	user = string(claim[confirmNumbers:])
-	if !hmac.Equal(mac, st.signConfirmLink(claim)) || !st.mayConfirmByLink(user) {
-		return "", 0, false
+	mac, signed := b[:confirmMACSize], b[confirmMACSize:]
+	n, err := binary.Decode(signed, binary.BigEndian, &claim)
+	if err != nil || !hmac.Equal(mac, st.signConfirmLink(signed)) {
+		return "", claim, false
 	}
-	for _, it := range st.profiles.of[user].deviceItems() {
-		if it.device.Added == added {
-			return user, id, true
-		}
-	}
-	return "", 0, false
+	user = string(signed[n:])
+	isItsDevice := func(it profileItem) bool { return it.device.Added == claim.Device }
+	return user, claim, st.mayConfirmByLink(user) && slices.ContainsFunc(st.profiles.of[user].deviceItems(), isItsDevice)
 }
 
-// confirmByLinkCmd confirms an urgent message in the name of the user whose device has got the secret.
+// confirmByLinkCmd confirms an urgent message or alerts in the name of the user whose device has got the secret.
 type confirmByLinkCmd struct{ parley.ConfirmByLink }
 
 func (c *confirmByLinkCmd) check(actor) reply {
-	if len(c.Secret) > base64.RawURLEncoding.EncodedLen(confirmMACSize+confirmNumbers+maxName) {
+	if len(c.Secret) > base64.RawURLEncoding.EncodedLen(confirmMACSize+binary.Size(confirmClaim{})+maxName) {
 		return refusedBadConfirmLink
 	}
 	return reply{}
 }
 
 func (c *confirmByLinkCmd) apply(st *state, from origin) reply {
-	user, id, ok := st.openConfirmLink(c.Secret)
+	user, claim, ok := st.openConfirmLink(c.Secret)
 	if !ok {
 		return refusedBadConfirmLink
 	}
-	u := st.openUrgentMessage(id)
-	if u == nil {
-		return refusedUrgentMessageEnded
-	}
-	send := &sendCmd{to: u.To}
-	if !isRoom(send.to) {
-		send.to = u.Sender
-	}
-	sender := st.displayName(user, user)
-	send.text, send.senderLen = sender+stopBodies[parley.KindConfirm], len(sender)
-	send.setAttributes(map[string]string{
-		parley.AttrKind: parley.KindConfirm,
-		parley.AttrRe:   id.String(),
-		parley.AttrVia:  parley.ServiceNtfy,
-	})
 	// From here on it is the user's own confirmation, with all its checks, such as for a ban.
 	l := st.login(user)
 	from.as = actor{kind: asUser, name: user, incarnation: l.incarnation, credential: l.passwordChanged}
-	return send.apply(st, from)
+	if t := st.alerts.tables[claim.ID]; t != nil {
+		return st.confirmAlerts(from, t.Room, selection{Scope: selectStream, ID: t.ID, View: claim.View}, parley.ServiceNtfy)
+	}
+	u := st.openUrgentMessage(claim.ID)
+	if u == nil {
+		return refusedUrgentMessageEnded
+	}
+	conversation := u.To
+	if !isRoom(conversation) {
+		conversation = u.Sender
+	}
+	attrs := parley.MakeAttributes(map[string]string{
+		parley.AttrKind: parley.KindConfirm,
+		parley.AttrRe:   u.ID.String(),
+		parley.AttrVia:  parley.ServiceNtfy,
+	})
+	return st.composeSend(from, conversation, attrs, stopBodies[parley.KindConfirm]).store(st)
 }

@@ -76,9 +76,14 @@ func (st *state) putDevice(user string, it profileItem, d deviceState) {
 // policy allows.
 func (st *state) hasWorkingDevice(user string) bool {
 	return slices.ContainsFunc(st.profiles.of[user].deviceItems(), func(it profileItem) bool {
-		lockedOut := it.device.Unprotected && st.policy.Auth == parley.AuthRequired
-		return !it.isFailing() && !lockedOut && st.policy.PushHosts.Service(it.device.Host) != ""
+		return !it.isFailing() && st.allowsDevice(it.device)
 	})
+}
+
+// allowsDevice reports whether the policy lets the cluster notify a device.
+func (st *state) allowsDevice(d *deviceState) bool {
+	lockedOut := d.Unprotected && st.policy.Auth == parley.AuthRequired
+	return !lockedOut && st.policy.PushHosts.Service(d.Host) != ""
 }
 
 // devicesFailingSince returns since when all devices of a user have been failing. It returns the

@@ -95,9 +95,6 @@ func (st *state) dmHasCopy(user, from string, pos uint64) bool {
 func (st *state) trackForNotification(send *sendCmd) {
 	if send.attrLen > 0 {
 		st.trackUrgent(send)
-		if send.attributes().Kind() == parley.KindConfirm {
-			st.confirmAlerts(send)
-		}
 	}
 	st.lastSent = send.pos
 	if st.notificationsOn() && (isRoom(send.to) || st.profiles.devices[send.to] > 0) {
@@ -139,8 +136,9 @@ type NotificationProgress struct {
 	Deliveries []Item
 	// Devices says which devices have begun or ceased to fail, or are gone.
 	Devices []DeviceReport
-	// Urgent is stored even while notifications are off.
+	// Urgent and Alerts are stored even while notifications are off.
 	Urgent UrgentProgress `cbor:",omitzero"`
+	Alerts AlertProgress  `cbor:",omitzero"`
 	// Resets are the password resets that may go on. They are also stored while notifications are off.
 	Resets []AnnouncedReset `cbor:",omitzero"`
 }
@@ -156,10 +154,11 @@ type UrgentProgress struct {
 // IsEmpty reports whether p changes nothing.
 func (p UrgentProgress) IsEmpty() bool { return len(p.Reached)+len(p.Escalate)+len(p.End) == 0 }
 
-// Reached says that an urgent message has reached a user.
+// Reached says that an urgent message, or a notification of alerts, has reached a user.
 type Reached struct {
-	Message     parley.MessageID
-	User        string // case-folded
+	Message     parley.MessageID // or the ID of a table of alerts
+	View        AlertView        `cbor:",omitzero"` // only for alerts
+	User        string           // case-folded
 	Incarnation parley.Incarnation
 	Sent        bool // a push service has accepted a notification; otherwise, the user is only active
 	Browser     bool // that notification was for a browser
@@ -177,9 +176,13 @@ func (r *Reached) reach() reach {
 
 func (p *UrgentProgress) apply(st *state) {
 	for _, r := range p.Reached {
-		u, user := st.openUrgentMessage(r.Message), st.directory.get(r.User)
-		if u != nil && user != nil && user.incarnation == r.Incarnation {
+		if user := st.directory.get(r.User); user == nil || user.incarnation != r.Incarnation {
+			continue
+		}
+		if u := st.openUrgentMessage(r.Message); u != nil {
 			st.putReach(u, r.User, r.reach())
+		} else if t := st.alerts.tables[r.Message]; t != nil {
+			st.noteAlertsReached(t, r.User, alertReach{r.reach(), r.View})
 		}
 	}
 	for _, id := range p.Escalate {
@@ -202,12 +205,13 @@ func (b *Batch) AddProgress(p NotificationProgress) { b.addLeaderCommand(&notifi
 
 type notificationProgressCmd struct{ NotificationProgress }
 
-func (c *notificationProgressCmd) apply(st *state, _ origin) reply {
+func (c *notificationProgressCmd) apply(st *state, from origin) reply {
 	if st.pushKey == "" && c.Key != "" {
 		st.pushKey = c.Key
 		st.setRecord(keyPushKey, st.pushKey)
 	}
 	c.Urgent.apply(st)
+	c.Alerts.apply(st, from.pos)
 	for _, reset := range c.Resets {
 		reset.apply(st)
 	}

@@ -11,12 +11,27 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 )
 
-// audience says whom an open urgent message is meant for, and whether they can be reached. The report, the
-// notifications and the escalation all go by it. It is valid while the state is locked.
+// addressing says whom an urgent message or an alert is addressed to. All names are case-folded.
+type addressing struct {
+	To         string   // the room or the recipient
+	Sender     string   // for an alert, its room
+	Named      []string // the names after an @ in the latest text; there need be no such users
+	NamesAll   bool     // the latest text has "@all"
+	Restricted bool     // the sender may not mention everybody, so it never goes to the whole room
+	Escalated  bool
+}
+
+// audience says whom an open urgent message or an alert is meant for, and whether they can be reached. The
+// report, the notifications and the escalation all go by it. It is valid while the state is locked.
 type audience struct {
+	addressing
 	st   *state
-	u    *urgentMessage
 	room *room // nil for a direct message
+
+	creator     string           // the sender, or the creator of the webhook
+	byModerator bool             // it is an alert, and that creator moderates the room
+	began       time.Time        // the beginning of the delay until the escalation
+	reached     map[string]reach // by case-folded name
 
 	first     []string // whom the message is meant for from the start; may include the sender
 	wholeRoom bool     // it is also meant for all other members
@@ -30,53 +45,71 @@ type audience struct {
 
 // audienceOf returns the audience of an open urgent message, as far as it is replicated.
 func (st *state) audienceOf(u *urgentMessage) *audience {
-	a := &audience{st: st, u: u, room: st.rooms[u.To], first: u.Named}
+	a := st.newAudience(u.addressing)
+	a.began, a.reached = u.Time, u.reached
+	return a
+}
+
+func (st *state) newAudience(to addressing) *audience {
+	a := &audience{addressing: to, st: st, room: st.rooms[to.To], creator: to.Sender, first: to.Named}
 	switch {
 	case a.room == nil:
-		a.first = []string{u.To}
-	case u.NamesAll:
+		a.first = []string{to.To}
+	case to.NamesAll:
 		a.wholeRoom = true
-	case len(u.Named) > 0:
-	case a.room.onCall != "" && a.room.onCall != u.Sender:
+	case len(to.Named) > 0:
+	case a.room.onCall != "" && a.room.onCall != to.Sender:
 		a.first = []string{a.room.onCall}
 	default:
-		a.wholeRoom = !u.Restricted
+		a.wholeRoom = !to.Restricted
 	}
-	if u.Escalated && !a.wholeRoom {
+	if to.Escalated && !a.wholeRoom {
 		a.wholeRoom, a.escalated = true, true
 	}
 	return a
 }
 
-// audienceAt is like audienceOf, for queries. It also knows who is active, and it anticipates the
-// escalation of a message that can reach nobody, which the leader is about to commit.
+// merge adds the recipients of another alert of the same webhook.
+func (a *audience) merge(other *audience) {
+	a.first = slices.Concat(a.first, slices.DeleteFunc(slices.Clone(other.first), a.isFirst))
+	a.wholeRoom = a.wholeRoom || other.wholeRoom
+	a.escalated = a.escalated || other.escalated
+}
+
+// audienceAt is like audienceOf, for queries.
 func (st *state) audienceAt(u *urgentMessage, now time.Time) *audience {
 	a := st.audienceOf(u)
-	a.activeAt = now
 	isPreview := u.ID == 0
-	a.retrying = !isPreview && a.escalatesBy(0)
+	a.anticipate(now, !isPreview)
+	return a
+}
+
+// anticipate adds what only a query may know: who is active, and that the leader is about to commit an escalation
+// because nobody can be reached. retries says that the leader first tries the devices that are failing.
+func (a *audience) anticipate(now time.Time, retries bool) {
+	a.activeAt = now
+	a.retrying = retries && a.escalatesBy(0)
 	if a.escalatesBy(0) { // even with the devices that are being retried
 		a.wholeRoom, a.escalated = true, true
 	}
-	return a
 }
 
 // escalatesAt returns when the message goes to the whole room: after the room's delay, or at once if
 // nobody can be reached. It returns the zero time if the message does not escalate, or has already.
 func (a *audience) escalatesAt() time.Time {
 	switch {
-	case a.room == nil, a.wholeRoom, a.u.Restricted, a.room.settings.NoEscalation:
+	case a.room == nil, a.wholeRoom, a.Restricted, a.room.settings.NoEscalation:
 		return time.Time{}
-	case slices.ContainsFunc(a.first, a.isReachable):
-		return a.u.Time.Add(a.room.settings.EscalationDelay())
+	case a.reachesFirst():
+		return a.began.Add(a.room.settings.EscalationDelay())
 	}
-	return a.u.Time
+	return a.began
 }
 
 // escalatesBy reports whether the message must escalate if it has been open for the given time.
 func (a *audience) escalatesBy(age time.Duration) bool {
 	at := a.escalatesAt()
-	return !at.IsZero() && age >= at.Sub(a.u.Time)
+	return !at.IsZero() && age >= at.Sub(a.began)
 }
 
 func (a *audience) isFirst(user string) bool { return slices.Contains(a.first, user) }
@@ -85,10 +118,10 @@ func (a *audience) isFirst(user string) bool { return slices.Contains(a.first, u
 // is, so that people can try their devices.
 func (a *audience) includes(user string) bool {
 	if a.room == nil {
-		return user == a.u.To
+		return user == a.To
 	}
 	switch role := a.room.members[user].role; {
-	case user == a.u.Sender, role < parley.RoomInvited:
+	case user == a.Sender, role < parley.RoomInvited:
 		return false
 	case role == parley.RoomInvited:
 		return a.isFirst(user)
@@ -98,12 +131,15 @@ func (a *audience) includes(user string) bool {
 
 // mutesRoom reports whether a user has muted the room, and is neither named nor on call.
 func (a *audience) mutesRoom(user string) bool {
-	return a.room != nil && a.mutes(user, a.u.To) && user != a.room.onCall && !a.isFirst(user)
+	return a.room != nil && a.mutes(user, a.To) && user != a.room.onCall && !a.isFirst(user)
 }
 
-// mutesCreator reports whether a user has muted the person behind the message. That always holds, because
-// it is the only defence against somebody who wakes others for fun.
-func (a *audience) mutesCreator(user string) bool { return a.mutes(user, a.u.Creator) }
+// mutesCreator reports whether a user has muted the person behind the message. That is the only defence against
+// somebody who wakes others for fun, so it holds for all but a moderator's alerts to the member on call.
+func (a *audience) mutesCreator(user string) bool {
+	isOnDuty := a.byModerator && user == a.room.onCall
+	return !isOnDuty && a.mutes(user, a.creator)
+}
 
 func (a *audience) mutes(user, conversation string) bool {
 	hasProfile := len(a.st.profiles.of[user].items) > 0
@@ -119,9 +155,25 @@ func (a *audience) isReachable(user string) bool {
 	return a.includes(user) && a.statusOf(user).Reachable()
 }
 
+func (a *audience) reachesFirst() bool { return slices.ContainsFunc(a.first, a.isReachable) }
+
+// reachesAnybody reports whether any recipient in a room can be reached.
+func (a *audience) reachesAnybody() bool {
+	users := maps.Keys(a.room.members)
+	if a.activeAt.IsZero() && len(a.st.profiles.devices) < len(a.room.members) { // only devices count then
+		users = maps.Keys(a.st.profiles.devices)
+	}
+	for user := range users {
+		if a.isReachable(user) {
+			return true
+		}
+	}
+	return false
+}
+
 // statusOf returns the status of a user whom the message is or was meant for.
 func (a *audience) statusOf(user string) parley.RecipientStatus {
-	st, reach := a.st, a.u.reached[user]
+	st, reach := a.st, a.reached[user]
 	switch {
 	case a.room != nil && a.room.members[user].role < parley.RoomInvited:
 		return parley.RecipientNotMember
@@ -148,12 +200,12 @@ func (a *audience) others(wholeRoom bool) iter.Seq[string] {
 		if a.room == nil {
 			return
 		}
-		users := maps.Keys(a.u.reached)
+		users := maps.Keys(a.reached)
 		if wholeRoom {
 			users = maps.Keys(a.room.members)
 		}
 		for user := range users {
-			isOther := a.room.members[user].role >= parley.RoomMember && user != a.u.Sender && !a.isFirst(user)
+			isOther := a.room.members[user].role >= parley.RoomMember && user != a.Sender && !a.isFirst(user)
 			if isOther && !yield(user) {
 				return
 			}
@@ -186,11 +238,11 @@ func (a *audience) finalTally() tally {
 		rest--
 	}
 	for _, user := range a.first {
-		if user != a.u.Sender && a.room.members[user].role >= parley.RoomMember {
+		if user != a.Sender && a.room.members[user].role >= parley.RoomMember {
 			rest--
 		}
 	}
-	if a.room.members[a.u.Sender].role >= parley.RoomMember {
+	if a.room.members[a.Sender].role >= parley.RoomMember {
 		rest--
 	}
 	if rest > 0 {
@@ -207,7 +259,7 @@ func (a *audience) tallyOf(others iter.Seq[string]) tally {
 		}
 	}
 	for _, user := range a.first {
-		if a.room == nil || user != a.u.Sender {
+		if a.room == nil || user != a.Sender {
 			t.Counts[a.statusOf(user)]++
 			add(user)
 		}
@@ -244,7 +296,7 @@ func (a *audience) describe(user string) parley.Recipient {
 	}
 	switch r.Status {
 	case parley.RecipientSent:
-		r.Browser = a.u.reached[user] == reachBrowser
+		r.Browser = a.reached[user] == reachBrowser
 		r.Since = a.st.devicesFailingSince(user)
 	case parley.RecipientFailing:
 		r.Since = a.st.devicesFailingSince(user)
@@ -255,14 +307,20 @@ func (a *audience) describe(user string) parley.Recipient {
 // named returns whom the text of a message names with an @: the case-folded names, which need not be those
 // of members, and whether it has an "@all" that its sender may use. r is nil for a direct message.
 func (st *state) named(send *sendCmd, r *room) (users []string, all bool) {
-	for candidate := range strings.FieldsSeq(send.candidates) {
+	users, all = r.named(send.candidates)
+	return users, all && !st.isRestricted(send, r)
+}
+
+// named returns the names after an @ among some mentionCandidates, and whether "@all" is one of them.
+func (r *room) named(candidates string) (users []string, all bool) {
+	for candidate := range strings.FieldsSeq(candidates) {
 		readings, explicit := strings.CutPrefix(candidate, explicitMark)
 		if !explicit {
 			continue
 		}
 		switch key := r.chooseAddressee(strings.Split(readings, ",")); {
 		case key == parley.Everybody:
-			all = !st.isRestricted(send, r)
+			all = true
 		case !slices.Contains(users, key):
 			users = append(users, strings.Clone(key))
 		}

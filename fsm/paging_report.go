@@ -23,22 +23,28 @@ func (st *state) report(u *urgentMessage, user string, now time.Time) parley.Rep
 		r.Conversation = r.Message.To
 		r.Invited = room != nil && room.members[user].role == parley.RoomInvited
 	}
-	t := u.Final
 	if u.isOpen() {
-		a := st.audienceAt(u, now)
-		t = a.tally()
-		r.Escalated, r.EscalatesAt = a.escalated, a.escalatesAt()
-	}
-	r.Recipients, r.Counts = slices.Clone(t.Recipients), maps.Clone(t.Counts)
-	r.Reachable = u.Outcome.State == parley.UrgentConfirmed ||
-		t.Counts[parley.RecipientSent]+t.Counts[parley.RecipientActive] > 0 ||
-		t.Counts[parley.RecipientPending] > 0 && u.isOpen()
-	if room := st.rooms[u.To]; room != nil && u.isOpen() && !r.Reachable && len(u.Named) == 0 {
-		if room.members[user].role >= parley.RoomMember {
-			r.NotJoined = room.countInvited()
-		}
+		st.audienceAt(u, now).fillReport(&r, user)
+	} else {
+		u.Final.fillReport(&r)
 	}
 	return r
+}
+
+// fillReport adds the recipients and the escalation to an open report for a user.
+func (a *audience) fillReport(r *parley.Report, user string) {
+	a.tally().fillReport(r)
+	r.Escalated, r.EscalatesAt = a.escalated, a.escalatesAt()
+	if a.room != nil && !r.Reachable && len(a.Named) == 0 && a.room.members[user].role >= parley.RoomMember {
+		r.NotJoined = a.room.countInvited()
+	}
+}
+
+func (t tally) fillReport(r *parley.Report) {
+	r.Recipients, r.Counts = slices.Clone(t.Recipients), maps.Clone(t.Counts)
+	r.Reachable = r.State == parley.UrgentConfirmed ||
+		t.Counts[parley.RecipientSent]+t.Counts[parley.RecipientActive] > 0 ||
+		t.Counts[parley.RecipientPending] > 0 && r.State == parley.UrgentOpen
 }
 
 // countInvited returns the number of users who are invited to the room, and have not joined it.
@@ -89,21 +95,37 @@ func (st *state) findReport(q parley.GetReport) *urgentMessage {
 	return cmp.Or(newest(st.urgent, isForAsker), newest(st.urgent, always), newest(st.endedUrgent, always))
 }
 
+// chooseReport returns the report of an urgent message or of alerts, whichever answers a query better. A person's
+// message wins if both are open and equally meant for the asker.
+func (st *state) chooseReport(q parley.GetReport, now time.Time) (parley.Report, bool) {
+	u := st.findReport(q)
+	alerts, forAsker, found := st.findAlertReport(q, now)
+	switch {
+	case u == nil:
+		return alerts, found
+	case !found:
+	case u.isOpen() && forAsker && !st.audienceOf(u).notifies(q.By),
+		!u.isOpen() && (alerts.State == parley.UrgentOpen || alerts.Message.ID > u.ID):
+		return alerts, true
+	}
+	return st.report(u, q.By, now), true
+}
+
 func (f *FSM) getReport(q parley.GetReport) parley.Result {
 	q.Conversation, _ = foldConversation(q.Conversation) // an invalid name has no report
 	q.By, _ = foldConversation(q.By)                     // a webhook has the name of its room
 	now := f.cfg.Now()
 	result := refusedNoSuchReport.result()
 	f.mu.RLock()
-	if u := f.st.findReport(q); u != nil {
-		q.ID = u.ID
-		result = parley.Result{Reports: []parley.Report{f.st.report(u, q.By, now)}}
+	if report, found := f.st.chooseReport(q, now); found {
+		q.ID = report.Message.ID
+		result = parley.Result{Reports: []parley.Report{report}}
 		if q.SentWith != 0 { // such a token may not see who is in the room
 			result.Reports[0].NotJoined = 0
 		}
 	}
 	f.mu.RUnlock()
-	if result.Code == parley.CodeOK && result.Reports[0].State != parley.UrgentOpen && q.SentWith == 0 {
+	if result.Code == parley.CodeOK && result.Reports[0].Alerts == 0 && result.Reports[0].State != parley.UrgentOpen && q.SentWith == 0 {
 		found := f.history(parley.History{Of: q.Conversation, By: q.By, After: q.ID - 1, Limit: 1}).Messages
 		if len(found) == 1 && found[0].ID == q.ID {
 			result.Reports[0].Message.Body = excerpt(found[0].Body)
@@ -178,7 +200,7 @@ func (f *FSM) listUrgent(q parley.ListUrgent) parley.Result {
 			waiting = append(waiting, u)
 		}
 	}
-	for _, chosen := range chooseListed(waiting) {
+	for _, chosen := range chooseListed(waiting, (*urgentMessage).sender) { // needs no lock, because no sender changes
 		f.mu.RLock()
 		// The state may have changed while it was not locked.
 		if u := f.st.openUrgentMessage(chosen.ID); u != nil && f.st.waitsFor(u, user, now) {
@@ -186,6 +208,7 @@ func (f *FSM) listUrgent(q parley.ListUrgent) parley.Result {
 		}
 		f.mu.RUnlock()
 	}
+	result.Reports = append(result.Reports, f.streamReports(user, now)...)
 	return result
 }
 
@@ -196,25 +219,27 @@ func (st *state) waitsFor(u *urgentMessage, user string, now time.Time) bool {
 	return concerns && u.Sender != user && st.audienceAt(u, now).notifies(user)
 }
 
-// chooseListed returns at most [parley.MaxListedUrgent] of a list of messages, both oldest first. The people
-// who are charged for them take turns, so that a few cannot crowd out the others. It reads only fields
-// that never change, and so needs no lock.
-func chooseListed(all []*urgentMessage) []*urgentMessage {
+// chooseListed returns at most [parley.MaxListedUrgent] items of a list, in the same order. The people behind
+// them take turns, so that a few cannot crowd out the others.
+func chooseListed[T any](all []T, personOf func(T) string) (chosen []T) {
 	if len(all) <= parley.MaxListedUrgent {
 		return all
 	}
-	var rounds [][]*urgentMessage // rounds[0] has each person's oldest message, and so on
+	var rounds [][]int // rounds[0] has the index of each person's first item, and so on
 	seen := make(map[string]int)
-	for _, u := range all {
-		round := seen[u.Creator]
-		seen[u.Creator]++
+	for i, item := range all {
+		round := seen[personOf(item)]
+		seen[personOf(item)]++
 		if round == len(rounds) {
 			rounds = append(rounds, nil)
 		}
-		rounds[round] = append(rounds[round], u)
+		rounds[round] = append(rounds[round], i)
 	}
-	chosen := slices.Concat(rounds...)[:parley.MaxListedUrgent]
-	slices.SortFunc(chosen, func(a, b *urgentMessage) int { return cmp.Compare(a.ID, b.ID) })
+	indexes := slices.Concat(rounds...)[:parley.MaxListedUrgent]
+	slices.Sort(indexes)
+	for _, i := range indexes {
+		chosen = append(chosen, all[i])
+	}
 	return chosen
 }
 
@@ -276,7 +301,7 @@ func (f *FSM) UrgentOutcome(id parley.MessageID) parley.Outcome {
 	return parley.Outcome{}
 }
 
-// UrgentChanged returns a channel that gets a value after an urgent message was opened, has changed or has
+// UrgentChanged returns a channel that gets a value after an urgent message or an alert has begun, changed or
 // ended. Changes are coalesced, and there can be only one receiver.
 func (f *FSM) UrgentChanged() <-chan struct{} { return f.urgentChanged }
 

@@ -103,6 +103,8 @@ func (f *FSM) Get(q parley.Query) (parley.Result, error) {
 		r, about = f.previewReport(q), q.Conversation
 	case parley.ListUrgent:
 		r, about = f.listUrgent(q), q.User
+	case parley.ListAlerts:
+		r, about = f.listAlerts(q), q.Room
 	case parley.MaySend:
 		r, about = f.MaySend(q), q.To
 	default:

@@ -143,24 +143,26 @@ func (a *actor) fileQuota(p parley.Policy, own fileUse) int64 {
 func fileMessageQuota(limit int64) int64 { return max(1000, limit/100_000) }
 
 // webhookQuota returns how many webhooks a room may have after a member with this role adds one.
-// A quarter of maxWebhooks is reserved for moderators and owners.
-func webhookQuota(role parley.RoomRole) uint64 {
-	if role < parley.RoomModerator {
+// A quarter of maxWebhooks is reserved for moderators and owners. total is the number in the cluster.
+func webhookQuota(role parley.RoomRole, total int) uint64 {
+	switch {
+	case total >= manyWebhooks:
+		return 2
+	case role < parley.RoomModerator:
 		return maxWebhooks - maxWebhooks/4
 	}
 	return maxWebhooks
 }
 
-// alertQuota returns how many bytes the remembered alerts of a webhook may use after a post. own is what
-// they use before it, and total what those of all webhooks do. Half of maxAlerts is reserved for
-// webhooks with few alerts. A webhook never has to give up what it has for another. A person's use is
-// bounded by the quota of tokens.
-func alertQuota(own, total int) int {
+// alertQuota returns how many series of alerts a webhook may have after a post, given how many it has, its room,
+// and the cluster. Half of maxAlerts is reserved for webhooks with few. A webhook never has to give up what it has
+// for another.
+func alertQuota(own, inRoom, total int) int {
 	switch {
-	case total < maxAlerts/2:
+	case total < maxAlerts/2 && inRoom < manyRoomAlerts:
 		return maxWebhookAlerts
 	case total < maxAlerts:
-		return max(own, maxWebhookAlerts/64)
+		return max(min(own, maxWebhookAlerts), fewWebhookAlerts)
 	}
 	return own
 }

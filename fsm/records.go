@@ -25,7 +25,9 @@ var recordTypes = []recordType{
 	wholeBucket(checkpoint.Sessions, (*verifier).sessionRecord, backUpAll),
 	wholeBucket(checkpoint.Nodes, (*verifier).nodeRecord, backUpAll),
 
-	withPrefix(prefixAlert, (*verifier).alertRecord, backUpAll),
+	withPrefix(prefixAlertReach, (*verifier).alertReachRecord, backUpAll),
+	withPrefix(prefixAlertSeries, (*verifier).alertSeriesRecord, backUpAll),
+	withPrefix(prefixAlertTable, (*verifier).alertTableRecord, backUpAll),
 	withPrefix(prefixDelivery, (*verifier).deliveryRecord, backUpAll),
 	withPrefix(prefixDetached, (*verifier).detachedRecord, backUpAll),
 	withPrefix(prefixFile, (*verifier).fileRecord, backUpAll),
@@ -39,6 +41,7 @@ var recordTypes = []recordType{
 	withPrefix(prefixUrgent, (*verifier).urgentRecord, backUpAll),
 	withPrefix(prefixWrites, (*verifier).writesRecord, backUpAll),
 
+	single(checkpoint.Records, keyAlertClock, (*verifier).alertClockRecord, backUpAll),
 	single(checkpoint.Records, keyNotifiedUpTo, (*verifier).notifiedUpToRecord, backUpAll),
 	// Browsers subscribe with this key, so a restored cluster needs it to reach them.
 	single(checkpoint.Records, keyPushKey, (*verifier).pushKeyRecord, backUpAll),

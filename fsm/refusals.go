@@ -314,7 +314,7 @@ var (
 	refusedUrgentNotAllowed = defineRefusal(128, parley.CodeBadText, parley.ReasonUrgentNotAllowed,
 		"a message of this kind cannot be urgent")
 	refusedTooManyUrgentMessages = defineRefusal(129, parley.CodeMailboxFull, parley.ReasonTooManyUrgentMessages,
-		"limit of {value} open urgent messages for each person, including that person's webhooks, reached: cancel one, or wait until one ends")
+		"limit of {value} open urgent messages for each person reached: cancel one, or wait until one ends")
 	refusedConfirmNeedsLogin = defineRefusal(130, parley.CodePermissionDenied, parley.ReasonUrgentNeedsLogin,
 		"a confirmation needs a login with a password or a full token: set a password with 'parley passwd'")
 	refusedNoSuchUrgentMessage = defineRefusal(131, parley.CodeBadRequest, parley.ReasonNoSuchUrgentMessage,
@@ -329,6 +329,26 @@ var (
 		fmt.Sprintf("an urgent message must escalate before it ends: the delay must be less than %.0f seconds", parley.UrgentFor.Seconds()))
 	refusedNoSuchOnCallUser = defineRefusal(241, parley.CodeNoSuchUser, parley.ReasonNoSuchUser,
 		"the user who is to be on call does not exist: check the name")
+	refusedOnCallDisabled = defineRefusal(205, parley.CodePermissionDenied, parley.ReasonTargetNotAMember,
+		"a user who is disabled cannot be on call: choose another member")
+)
+
+// Alerts.
+var (
+	refusedWebhooksOnly = defineRefusal(206, parley.CodePermissionDenied, parley.ReasonTokenScope,
+		"only a webhook can post alerts: parley token issue --room '#ROOM' --scope send-only")
+	refusedBadAlert = defineRefusal(207, parley.CodeBadRequest, parley.ReasonBadAlert,
+		fmt.Sprintf("a post can have %d alerts, each with a fingerprint, a known state, and times from 1970 to 2286", parley.MaxAlerts))
+	refusedBadAlertSelection = defineRefusal(208, parley.CodeBadRequest, parley.ReasonBadAlert,
+		"the selection is not valid: take it from a list of alerts, a report or a notification; an undo needs that of a single alert")
+	refusedNoAlertToConfirm = defineRefusal(209, parley.CodeBadRequest, parley.ReasonUrgentMessageEnded,
+		"nothing was confirmed: these alerts are confirmed already, or have ended")
+	refusedNoConfirmationToUndo = defineRefusal(210, parley.CodeBadRequest, parley.ReasonUrgentMessageEnded,
+		"nothing was undone: this alert is not confirmed, is resolved, or has changed since it was listed")
+	refusedAlertsPageAgain = defineRefusal(211, parley.CodeBadRequest, parley.ReasonAlertsPageAgain,
+		"nothing was confirmed, because the alerts that page now are newer: confirm them in the newest notification, or in the list of alerts")
+	refusedAlertNotCancelable = defineRefusal(212, parley.CodePermissionDenied, parley.ReasonNotAuthor,
+		"an alert cannot be canceled: confirm it instead, or revoke its webhook")
 )
 
 // Refusals that a gateway makes before the command reaches the log. [reasonNamed] finds them.

@@ -11,10 +11,11 @@ import (
 // reply is the compact form of a command's result. Sessions store replies to answer retries, and
 // there can be millions of them, so a reply holds only numbers. [reply.result] builds the text.
 type reply struct {
-	value  uint64 // a result or a limit, as reason tells
-	size   uint32 // a second number for the text of a refusal: a size or a count; for a message, sendCmd.notPaged
-	code   parley.Code
-	reason reason
+	value   uint64 // a result or a limit, as reason tells
+	size    uint32 // a second number for the text of a refusal: a size or a count
+	code    parley.Code
+	reason  reason
+	warning warning
 }
 
 func (p reply) refused() bool { return p.code != parley.CodeOK }
@@ -47,15 +48,16 @@ const (
 	reasonIncarnation reason = 2
 	reasonMessage     reason = 3
 	reasonEvent       reason = 4
-	reasonExpires     reason = 90 // the value is a time in Unix nanoseconds, or 0 for never
-
-	// reasonWebhookNotUrgent is only a value of sendCmd.notPaged.
-	reasonWebhookNotUrgent reason = 226
+	reasonExpires     reason = 90  // the value is a time in Unix nanoseconds, or 0 for never
+	reasonCount       reason = 226 // the value is the number of things that have changed
 )
 
 // result returns the reply as clients see it.
 func (p reply) result() parley.Result {
 	r := parley.Result{Code: p.code}
+	if p.warning != 0 {
+		r.Warning, r.Unreachable = warningTexts[p.warning], p.warning.reachesNobody()
+	}
 	switch p.reason {
 	case 0:
 	case reasonIndex:
@@ -64,9 +66,8 @@ func (p reply) result() parley.Result {
 		r.Incarnation = parley.Incarnation(p.value)
 	case reasonMessage:
 		r.Message = parley.MessageID(p.value)
-		if p.size != 0 {
-			r.Warning = notPagedWarning(reason(p.size))
-		}
+	case reasonCount:
+		r.Count = p.value
 	case reasonEvent:
 		r.LastEvent = parley.MessageID(p.value)
 	case reasonExpires:

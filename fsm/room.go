@@ -19,7 +19,7 @@ import (
 //     applies to a name, and so outlives its user.
 //   - Nobody becomes a member except by creating or joining the room. Others can only invite. Registering with
 //     an invitation for an administrator counts as joining the lobby.
-//   - Whoever is on call is a member.
+//   - Whoever is on call is a member, and is not disabled.
 //   - A room makes space only by dropping its own oldest messages, never those of another room.
 
 // room holds a room's settings and members. Its messages are in the mailbox with the room's name.
@@ -33,6 +33,9 @@ type room struct {
 	created  int64                     // time of creation, in Unix seconds
 	writes   hourlyWrites
 	evicted  hourlyEviction
+	told     onCallState // see settleOnCall
+
+	namedByAlerts map[string]bool // see noteNamed; it is not stored, and only events depend on it
 }
 
 // set updates a user's membership in memory. The role RoomNobody removes it.
@@ -68,26 +71,12 @@ type storedRoom struct {
 	Creator  parley.Incarnation
 	Created  int64
 	Evicted  hourlyEviction
+	Told     onCallState `cbor:",omitzero"`
 }
 
 // putRoom stores a room's record.
 func (st *state) putRoom(name string, r *room) {
-	st.setRecord(roomKey(name), encodeRecord(storedRoom{r.settings, r.onCall, r.creator, r.created, r.evicted}))
-}
-
-// clearOnCall takes a member who has gone off call, and tells the room.
-func (st *state) clearOnCall(name string, r *room) {
-	text := r.settings.OnCall + " was on call, but is no longer in this room. Nobody is on call now."
-	r.settings.OnCall, r.onCall = "", ""
-	st.putRoom(name, r)
-	st.followUp(func(uint64) {
-		if st.rooms[name] == r {
-			e := st.roomEvent(parley.EventSettings, name, actor{kind: asRoot}, "")
-			e.Settings = r.settings
-			st.tellMembers(name, "", e)
-		}
-	})
-	st.postNotice(notice{to: name, text: text})
+	st.setRecord(roomKey(name), encodeRecord(storedRoom{r.settings, r.onCall, r.creator, r.created, r.evicted, r.told}))
 }
 
 // roomToLoad returns the room that a record belongs to, and adds it if this is its first record. It
@@ -108,7 +97,7 @@ func (c *contents) roomRecord(key, payload string) bool {
 	}
 	r.settings, r.onCall = stored.Settings, stored.OnCall
 	r.creator, r.created = stored.Creator, stored.Created
-	r.evicted = stored.Evicted
+	r.evicted, r.told = stored.Evicted, stored.Told
 	c.roomsCreated[r.creator]++
 	return len(r.settings.Topic) <= maxTopic && allFit(maxName, r.settings.OnCall, r.onCall)
 }
@@ -213,6 +202,8 @@ func (c *createRoomCmd) apply(st *state, from origin) reply {
 		return refusedTooManyRoomsJoined.withValue(maxRoomsOfUser)
 	case c.Settings.OnCall != "" && c.Settings.OnCall != c.By:
 		return st.refuseOnCall(c.Settings.OnCall)
+	case st.disabled[c.Settings.OnCall]:
+		return refusedOnCallDisabled
 	}
 	r := &room{
 		settings: st.displayed(c.Settings),
@@ -270,6 +261,8 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 		return refusedRoleTooLow
 	case onCall != "" && r.members[onCall].role < parley.RoomMember:
 		return st.refuseOnCall(onCall)
+	case st.disabled[onCall]:
+		return refusedOnCallDisabled
 	}
 	if settings == r.settings {
 		return reply{}
@@ -280,6 +273,7 @@ func (c *setRoomCmd) apply(st *state, from origin) reply {
 	st.tellMembers(c.Name, "", e)
 	r.settings, r.onCall = settings, onCall
 	st.putRoom(c.Name, r)
+	st.unsettle(c.Name)
 	st.announceUrgentIn(c.Name, "")
 	if retentionChanges {
 		// Apply the new retention at once. If the next message caused the evictions, they could be

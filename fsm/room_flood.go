@@ -32,10 +32,11 @@ func (v volume) admits(used, message volume) bool {
 var incidentReserve = volume{messages: 10, bytes: 16 << 10}
 
 // mayUseReserve reports whether a message pages, confirms or deletes. Without a login, anybody could use up
-// the reserve of its sender.
+// the reserve of its sender. A webhook must not use up that of its creator, and pages even without a message.
 func (send *sendCmd) mayUseReserve() bool {
 	attrs := send.attributes()
-	return send.as.kind == asUser && (attrs.Urgent() || attrs.Kind() == parley.KindConfirm || send.isRedaction())
+	isPerson := send.as.kind == asUser && !send.as.isWebhook()
+	return isPerson && (attrs.Urgent() || attrs.Kind() == parley.KindConfirm || send.isRedaction())
 }
 
 // hourlyWrites counts what was written in one clock hour into a room that is more than half full. It is
@@ -50,6 +51,7 @@ const (
 	allNewMembers = ""         // the sum for all new members
 	suffixDeleted = " deleted" // the webhooks of a deleted user, whose name anybody can take
 	suffixReserve = " reserve" // what a person has used of incidentReserve
+	suffixNotices = " notices" // see maxPagingNotices
 )
 
 // hourlyEviction counts how much of a room's history new members have evicted in one clock hour.
@@ -155,12 +157,8 @@ func (st *state) chargeWrite(send *sendCmd, r *room, isNew bool) reply {
 		}
 		charged = []string{reserve}
 	}
-	if used == nil {
-		st.dropWrites(send.to, r)
-		r.writes = hourlyWrites{st.hour(), make(map[string]volume)}
-	}
 	for _, key := range charged {
-		st.putWrites(send.to, r, key, used[key].plus(message))
+		st.addWrite(send.to, r, key, message)
 	}
 	return reply{}
 }
@@ -192,7 +190,13 @@ func (st *state) planEviction(send *sendCmd, box *mailbox, r *room, evict, befor
 
 func writesKey(room, person string) string { return prefixWrites + room + "\x00" + person }
 
-func (st *state) putWrites(name string, r *room, person string, v volume) {
+// addWrite adds to what a person has written into a room in this hour.
+func (st *state) addWrite(name string, r *room, person string, added volume) {
+	if r.writes.hour != st.hour() || r.writes.by == nil {
+		st.dropWrites(name, r)
+		r.writes = hourlyWrites{st.hour(), make(map[string]volume)}
+	}
+	v := r.writes.by[person].plus(added)
 	r.writes.by[strings.Clone(person)] = v
 	var payload []byte
 	for _, n := range [...]uint64{r.writes.hour, v.messages, v.bytes} {

@@ -31,8 +31,10 @@ func (st *state) changeMember(name, user string, m member, e *parley.Event) {
 	if m.role >= parley.RoomMember {
 		st.syncWebhooksWithRole(name, user, m.role)
 	}
-	if user == r.onCall && m.role < parley.RoomMember {
-		st.clearOnCall(name, r)
+	if m.role < min(e.PreviousRole, parley.RoomMember) {
+		st.unsettleIfPaging(name, user)
+	} else {
+		st.unsettleIfPaging(name)
 	}
 }
 

@@ -216,7 +216,7 @@ func (s *session) append(dst []byte) []byte {
 	for i := range s.replies.Len() {
 		p := s.replies.At(i)
 		dst = binary.AppendUvarint(dst, uint64(p.code))
-		dst = append(dst, byte(p.reason))
+		dst = append(dst, byte(p.reason), byte(p.warning))
 		dst = binary.AppendUvarint(dst, p.value)
 		dst = binary.AppendUvarint(dst, uint64(p.size))
 	}
@@ -243,7 +243,7 @@ func readSession(key, payload []byte) (s *session, ok bool) {
 	s.answered, s.lastUsed = r.uvarint(), r.uvarint()
 	for range r.uvarintAtMost(sessionWindow) {
 		s.replies.Push(reply{
-			code: parley.Code(r.uvarintAtMost(1<<16 - 1)), reason: reason(r.byte()),
+			code: parley.Code(r.uvarintAtMost(1<<16 - 1)), reason: reason(r.byte()), warning: warning(r.byte()),
 			value: r.uvarint(), size: uint32(r.uvarintAtMost(1<<32 - 1)),
 		})
 	}

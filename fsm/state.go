@@ -46,8 +46,10 @@ type state struct {
 	filesChanged uint64 // log index since which the set of attached files is unchanged
 
 	// These are empty between log entries.
-	followUps   []func(pos uint64)          // work for the end of the entry
-	unannounced map[*urgentMessage][]string // see announceUrgent
+	followUps         []func(pos uint64)          // work for the end of the entry
+	unannounced       map[*urgentMessage][]string // see announceUrgent
+	unsettled         map[string][]string         // see unsettle
+	changedAlertRooms map[string]bool             // see finishAlerts
 
 	events []Event // collected for Config.OnEvents while a batch is applied
 	err    error   // a storage error, after which the state must not be used
@@ -98,6 +100,7 @@ func newContents() contents {
 		roomsCreated:  make(map[parley.Incarnation]int),
 		dmIndex:       dmIndex{dmPeers: make(map[string][]string)},
 		files:         newFileIndex(),
+		alerts:        newAlertIndex(),
 
 		administrators: make(map[string]bool),
 		links:          newLinks(),
@@ -137,6 +140,7 @@ func (st *state) nextPosition() uint64 { return position(st.index+1, 0) }
 // rotate freezes the active delta, starts a new one, and returns the frozen delta for the
 // checkpoint to write.
 func (st *state) rotate() *delta {
+	st.saveSeries()
 	d := st.active
 	st.counts.sessions = uint64(len(st.sessions))
 	st.counts.nodes = uint64(len(st.nodes))

@@ -8,7 +8,9 @@ import (
 
 // The key prefixes and the whole keys in checkpoint.Records. Each has a row in recordTypes.
 const (
-	prefixAlert       = "a"
+	prefixAlertTable  = "ah" // sorts before the two records that belong to a table
+	prefixAlertReach  = "ar"
+	prefixAlertSeries = "as"
 	prefixDetached    = "d"
 	prefixFile        = "f"
 	prefixInvite      = "i"
@@ -22,6 +24,7 @@ const (
 	prefixWrites      = "v"
 	prefixReset       = "w"
 
+	keyAlertClock   = "ac"
 	keyPushKey      = "nk"
 	keyNotifiedUpTo = "np"
 	keySSO          = "sso"

@@ -71,7 +71,7 @@ type AlertSelection string
 // The room gets a message of [KindConfirm], such as "confirmed 8 alerts", unless a quota is used up.
 //
 // Result: [CodeOK] with Count; [CodeBadRequest] with [ReasonUrgentMessageEnded] if nothing is left to change,
-// or with [ReasonBadAlert]; [CodeNoSuchUser]; [CodePermissionDenied].
+// with [ReasonAlertsPageAgain] if only newer alerts are, or with [ReasonBadAlert]; [CodeNoSuchUser]; [CodePermissionDenied].
 type ConfirmAlerts struct {
 	Room      string
 	Selection AlertSelection

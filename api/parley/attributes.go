@@ -23,12 +23,8 @@ const (
 	AttrOf   = "of"   // what a redaction deletes: "message" or "reaction"; optional
 
 	// AttrKey deduplicates a webhook's messages: one with the key and the text of a message of the last
-	// 15 seconds is a retry, and is dropped. With AttrAlerts, it identifies the group of the alerts instead.
+	// 15 seconds is a retry, and is dropped.
 	AttrKey = "key"
-	// AttrAlerts lists the alerts that a webhook's notice reports; see [FormatAlerts]. While they fire,
-	// the cluster turns a notice with any of the same alerts into an edit. It is not stored with the
-	// message, and does not count for the limit on the size of attributes.
-	AttrAlerts = "alerts"
 	// AttrAlert is [AlertFiring] or [AlertResolved] if a webhook's or a bot's message reports an alert.
 	// An edit replaces the value, or removes it.
 	AttrAlert = "alert"
@@ -75,7 +71,7 @@ const (
 	AlertResolved = "resolved"
 )
 
-// UrgentFor is how long an unconfirmed urgent message keeps sending reminders.
+// UrgentFor is how long a person's unconfirmed urgent message keeps sending reminders. Alerts have no such limit.
 const UrgentFor = 30 * time.Minute
 
 // Everybody stands for all members of a room, as in "@all". No user has this name.
@@ -106,7 +102,7 @@ const (
 )
 
 const (
-	maxAttributes = 512  // bytes, not counting AttrTags and AttrAlerts
+	maxAttributes = 512  // bytes, not counting AttrTags
 	maxTags       = 4096 // bytes of AttrTags, as IRC allows
 )
 
@@ -215,9 +211,6 @@ func (a Attributes) Valid() bool {
 	if kind == KindRedacted || kind == KindMissing {
 		return false
 	}
-	if _, ok := ParseAlerts(values[AttrAlerts]); !ok {
-		return false
-	}
-	size := len(a) - min(len(values[AttrTags]), maxTags) - min(len(values[AttrAlerts]), maxAlertsSize)
+	size := len(a) - min(len(values[AttrTags]), maxTags)
 	return size <= maxAttributes && MakeAttributes(values) == a
 }

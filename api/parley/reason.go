@@ -340,7 +340,7 @@ const (
 	ReasonUrgentMessageEnded Reason = "URGENT_MESSAGE_ENDED"
 	// A post has too many alerts or an invalid one, or a selection of alerts is malformed.
 	ReasonBadAlert Reason = "BAD_ALERT"
-	// The alerts of a message have begun to page again since it was sent. Confirm them in the list of alerts.
+	// Nothing was confirmed, because the alerts that page now are newer than the message, the list or the notification.
 	ReasonAlertsPageAgain Reason = "ALERTS_PAGE_AGAIN"
 	// The delay of a room's escalation is too long.
 	ReasonBadEscalation Reason = "BAD_ESCALATION"

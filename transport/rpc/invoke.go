@@ -16,7 +16,7 @@ import (
 // Send sends a message for a client that another gateway has already logged in, such as a webhook. svc and
 // id are the results of that login, and ctx must carry the client's address. The message shares its session,
 // quotas, time limit and metrics with the client's gRPC calls. The error is a gRPC status.
-func (g *Gateway) Send(ctx context.Context, svc parley.Service, id parley.Identity, message parley.Send) (parley.Result, error) {
+func (g *Gateway) Send(ctx context.Context, svc parley.Service, id parley.Identity, message parley.Command) (parley.Result, error) {
 	return g.runCommand(ctx, parleyv1.ChatService_Send_FullMethodName, g.callers.loggedIn(svc, id), message)
 }
 

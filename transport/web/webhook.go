@@ -217,7 +217,6 @@ func (p *postRequest) send(to, kind, re string) (id string, err error) {
 	}
 	attributes := p.attributes(kind, re)
 	attributes[parley.AttrAlert] = p.post.Alert
-	attributes[parley.AttrAlerts] = parley.FormatAlerts(p.post.Alerts)
 	if p.post.Urgent && kind != parley.KindEdit {
 		attributes[parley.AttrUrgent] = "true"
 	}
@@ -304,7 +303,11 @@ func (p *postRequest) upload(name string, content io.Reader, timeout time.Durati
 // sendMessage sends one message and returns its ID. It passes on the warning of a message that could not page.
 func (p *postRequest) sendMessage(to, text string, attributes map[string]string) (id string, err error) {
 	message := parley.Send{To: to, Body: text, Attributes: parley.MakeAttributes(attributes)}
-	r, err := p.g.cfg.Calls.Send(p.context(), p.svc, p.id, message)
+	var command parley.Command = message
+	if _, isPost := attributes[parley.AttrAlert]; isPost && len(p.post.Alerts) > 0 && p.id.Room != "" && message.Attributes.IsText() {
+		command = parley.Post{Message: message, Alerts: p.post.Alerts, Group: parley.Fingerprint(p.post.Group)}
+	}
+	r, err := p.g.cfg.Calls.Send(p.context(), p.svc, p.id, command)
 	if err != nil {
 		return "", err
 	}

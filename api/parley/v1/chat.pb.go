@@ -939,7 +939,7 @@ type SendResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The message's id.
 	MessageId string `protobuf:"bytes,1,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
-	// Only for a webhook: why its urgent message was stored as an ordinary one.
+	// Only for a webhook: why its urgent message could not page, reaches nobody, or was not stored.
 	Warning       string `protobuf:"bytes,2,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1422,7 +1422,7 @@ type Event struct {
 	Settings *RoomSettings `protobuf:"bytes,9,opt,name=settings,proto3" json:"settings,omitempty"`
 	// For "settings": the topic is among the changes.
 	TopicChanged bool `protobuf:"varint,10,opt,name=topic_changed,json=topicChanged,proto3" json:"topic_changed,omitempty"`
-	// For "urgent": the urgent message.
+	// For "urgent": the urgent message. It is empty if the alerts of the room have changed.
 	MessageId     string `protobuf:"bytes,11,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4490,7 +4490,12 @@ type Report struct {
 	// The asker is only invited to the room, and must join it to read more. Confirming joins it.
 	Invited bool `protobuf:"varint,11,opt,name=invited,proto3" json:"invited,omitempty"`
 	// All of this in one line for people, such as "Sent to Anouk's phone. Kenji has no device."
-	Text          string `protobuf:"bytes,12,opt,name=text,proto3" json:"text,omitempty"`
+	Text string `protobuf:"bytes,12,opt,name=text,proto3" json:"text,omitempty"`
+	// For a webhook: how many alerts the report is about. While it is open, only those that page count.
+	// Such a report can open again, for example when a confirmation is undone.
+	Alerts uint32 `protobuf:"varint,13,opt,name=alerts,proto3" json:"alerts,omitempty"`
+	// For a webhook, while the report is open: pass this to ConfirmAlerts, instead of confirming the message.
+	Selection     string `protobuf:"bytes,14,opt,name=selection,proto3" json:"selection,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4605,6 +4610,20 @@ func (x *Report) GetInvited() bool {
 func (x *Report) GetText() string {
 	if x != nil {
 		return x.Text
+	}
+	return ""
+}
+
+func (x *Report) GetAlerts() uint32 {
+	if x != nil {
+		return x.Alerts
+	}
+	return 0
+}
+
+func (x *Report) GetSelection() string {
+	if x != nil {
+		return x.Selection
 	}
 	return ""
 }
@@ -4968,7 +4987,8 @@ func (x *ListUrgentRequest) GetUtcOffsetMinutes() int32 {
 // ListUrgentResponse has the urgent messages that wait for the user.
 type ListUrgentResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most 50, oldest first. If there are more, their senders take turns.
+	// At most 50 of people, oldest first, and then at most 50 of webhooks. If there are more, their senders
+	// take turns. Each webhook has one report, whose message sums up its alerts.
 	Reports       []*Report `protobuf:"bytes,1,rep,name=reports,proto3" json:"reports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5011,6 +5031,440 @@ func (x *ListUrgentResponse) GetReports() []*Report {
 	return nil
 }
 
+// ListAlertsRequest names a room.
+type ListAlertsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the room.
+	Room string `protobuf:"bytes,1,opt,name=room,proto3" json:"room,omitempty"`
+	// The user that asks. Only for clients without a login.
+	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
+	// How many alerts to leave out at the beginning, to get the next page.
+	Skip uint32 `protobuf:"varint,3,opt,name=skip,proto3" json:"skip,omitempty"`
+	// Leave out all alerts, which is much cheaper.
+	CountsOnly    bool `protobuf:"varint,4,opt,name=counts_only,json=countsOnly,proto3" json:"counts_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAlertsRequest) Reset() {
+	*x = ListAlertsRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAlertsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAlertsRequest) ProtoMessage() {}
+
+func (x *ListAlertsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAlertsRequest.ProtoReflect.Descriptor instead.
+func (*ListAlertsRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{68}
+}
+
+func (x *ListAlertsRequest) GetRoom() string {
+	if x != nil {
+		return x.Room
+	}
+	return ""
+}
+
+func (x *ListAlertsRequest) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *ListAlertsRequest) GetSkip() uint32 {
+	if x != nil {
+		return x.Skip
+	}
+	return 0
+}
+
+func (x *ListAlertsRequest) GetCountsOnly() bool {
+	if x != nil {
+		return x.CountsOnly
+	}
+	return false
+}
+
+// ListAlertsResponse has the alerts of a room.
+type ListAlertsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of alerts that are not resolved.
+	Firing uint32 `protobuf:"varint,1,opt,name=firing,proto3" json:"firing,omitempty"`
+	// How many of them page.
+	Unconfirmed uint32 `protobuf:"varint,2,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	// The member who is on call, if any.
+	OnCall string `protobuf:"bytes,3,opt,name=on_call,json=onCall,proto3" json:"on_call,omitempty"`
+	// Up to ten sentences that say why the room cannot page as it should.
+	Problems []string `protobuf:"bytes,4,rep,name=problems,proto3" json:"problems,omitempty"`
+	// At most 100, in the order of their statuses, and then newest first.
+	Alerts []*Alert `protobuf:"bytes,5,rep,name=alerts,proto3" json:"alerts,omitempty"`
+	// For ConfirmAlerts: all alerts that "unconfirmed" counts, including those on other pages.
+	Selection string `protobuf:"bytes,6,opt,name=selection,proto3" json:"selection,omitempty"`
+	// There is a next page.
+	More          bool `protobuf:"varint,7,opt,name=more,proto3" json:"more,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAlertsResponse) Reset() {
+	*x = ListAlertsResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAlertsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAlertsResponse) ProtoMessage() {}
+
+func (x *ListAlertsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAlertsResponse.ProtoReflect.Descriptor instead.
+func (*ListAlertsResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{69}
+}
+
+func (x *ListAlertsResponse) GetFiring() uint32 {
+	if x != nil {
+		return x.Firing
+	}
+	return 0
+}
+
+func (x *ListAlertsResponse) GetUnconfirmed() uint32 {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return 0
+}
+
+func (x *ListAlertsResponse) GetOnCall() string {
+	if x != nil {
+		return x.OnCall
+	}
+	return ""
+}
+
+func (x *ListAlertsResponse) GetProblems() []string {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
+func (x *ListAlertsResponse) GetAlerts() []*Alert {
+	if x != nil {
+		return x.Alerts
+	}
+	return nil
+}
+
+func (x *ListAlertsResponse) GetSelection() string {
+	if x != nil {
+		return x.Selection
+	}
+	return ""
+}
+
+func (x *ListAlertsResponse) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
+// Alert is one outage that a webhook has reported.
+type Alert struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Eight hexadecimal digits by which people can name it.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// One line of plain text, such as "DiskFull on db-1".
+	Title string `protobuf:"bytes,2,opt,name=title,proto3" json:"title,omitempty"`
+	// The label of its webhook.
+	Webhook string `protobuf:"bytes,3,opt,name=webhook,proto3" json:"webhook,omitempty"`
+	// One of these. It fires in all but the last.
+	//   - "paging": nobody has confirmed it.
+	//   - "flapping": it was just confirmed twice, and pages within 5 minutes.
+	//   - "confirmed".
+	//   - "silent": its sender has not asked to page, or its webhook may not.
+	//   - "resolved".
+	Status string `protobuf:"bytes,4,opt,name=status,proto3" json:"status,omitempty"`
+	// When the cluster learned that it fires.
+	Since *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
+	// The message that shows it, if any. The room may have dropped it.
+	MessageId string `protobuf:"bytes,6,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
+	// It pages, and has gone to the whole room.
+	Escalated bool `protobuf:"varint,7,opt,name=escalated,proto3" json:"escalated,omitempty"`
+	// Who has confirmed it. A resolved alert can have this, too.
+	ConfirmedBy string `protobuf:"bytes,8,opt,name=confirmed_by,json=confirmedBy,proto3" json:"confirmed_by,omitempty"`
+	// When that was.
+	ConfirmedAt *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=confirmed_at,json=confirmedAt,proto3" json:"confirmed_at,omitempty"`
+	// Undoing its confirmation would make it page.
+	CanUndo bool `protobuf:"varint,10,opt,name=can_undo,json=canUndo,proto3" json:"can_undo,omitempty"`
+	// For ConfirmAlerts: this alert alone.
+	Selection     string `protobuf:"bytes,11,opt,name=selection,proto3" json:"selection,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Alert) Reset() {
+	*x = Alert{}
+	mi := &file_parley_v1_chat_proto_msgTypes[70]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Alert) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Alert) ProtoMessage() {}
+
+func (x *Alert) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[70]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Alert.ProtoReflect.Descriptor instead.
+func (*Alert) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{70}
+}
+
+func (x *Alert) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Alert) GetTitle() string {
+	if x != nil {
+		return x.Title
+	}
+	return ""
+}
+
+func (x *Alert) GetWebhook() string {
+	if x != nil {
+		return x.Webhook
+	}
+	return ""
+}
+
+func (x *Alert) GetStatus() string {
+	if x != nil {
+		return x.Status
+	}
+	return ""
+}
+
+func (x *Alert) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *Alert) GetMessageId() string {
+	if x != nil {
+		return x.MessageId
+	}
+	return ""
+}
+
+func (x *Alert) GetEscalated() bool {
+	if x != nil {
+		return x.Escalated
+	}
+	return false
+}
+
+func (x *Alert) GetConfirmedBy() string {
+	if x != nil {
+		return x.ConfirmedBy
+	}
+	return ""
+}
+
+func (x *Alert) GetConfirmedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ConfirmedAt
+	}
+	return nil
+}
+
+func (x *Alert) GetCanUndo() bool {
+	if x != nil {
+		return x.CanUndo
+	}
+	return false
+}
+
+func (x *Alert) GetSelection() string {
+	if x != nil {
+		return x.Selection
+	}
+	return ""
+}
+
+// ConfirmAlertsRequest names alerts.
+type ConfirmAlertsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the room.
+	Room string `protobuf:"bytes,1,opt,name=room,proto3" json:"room,omitempty"`
+	// From ListAlerts, a Report or a notification. It covers exactly the alerts that were counted there,
+	// even if they were resolved since, but not those that have begun to page since.
+	Selection string `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
+	// Remove the confirmation of one Alert instead, so that it pages at once.
+	Undo bool `protobuf:"varint,3,opt,name=undo,proto3" json:"undo,omitempty"`
+	// Makes a retry safe.
+	Once          *Once `protobuf:"bytes,4,opt,name=once,proto3" json:"once,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmAlertsRequest) Reset() {
+	*x = ConfirmAlertsRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmAlertsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmAlertsRequest) ProtoMessage() {}
+
+func (x *ConfirmAlertsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmAlertsRequest.ProtoReflect.Descriptor instead.
+func (*ConfirmAlertsRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{71}
+}
+
+func (x *ConfirmAlertsRequest) GetRoom() string {
+	if x != nil {
+		return x.Room
+	}
+	return ""
+}
+
+func (x *ConfirmAlertsRequest) GetSelection() string {
+	if x != nil {
+		return x.Selection
+	}
+	return ""
+}
+
+func (x *ConfirmAlertsRequest) GetUndo() bool {
+	if x != nil {
+		return x.Undo
+	}
+	return false
+}
+
+func (x *ConfirmAlertsRequest) GetOnce() *Once {
+	if x != nil {
+		return x.Once
+	}
+	return nil
+}
+
+// ConfirmAlertsResponse says what has changed.
+type ConfirmAlertsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of alerts.
+	Count         uint32 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmAlertsResponse) Reset() {
+	*x = ConfirmAlertsResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmAlertsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmAlertsResponse) ProtoMessage() {}
+
+func (x *ConfirmAlertsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmAlertsResponse.ProtoReflect.Descriptor instead.
+func (*ConfirmAlertsResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *ConfirmAlertsResponse) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
 // GetPresenceRequest names a conversation.
 type GetPresenceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5029,7 +5483,7 @@ type GetPresenceRequest struct {
 
 func (x *GetPresenceRequest) Reset() {
 	*x = GetPresenceRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[68]
+	mi := &file_parley_v1_chat_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5041,7 +5495,7 @@ func (x *GetPresenceRequest) String() string {
 func (*GetPresenceRequest) ProtoMessage() {}
 
 func (x *GetPresenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[68]
+	mi := &file_parley_v1_chat_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5054,7 +5508,7 @@ func (x *GetPresenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPresenceRequest.ProtoReflect.Descriptor instead.
 func (*GetPresenceRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{68}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *GetPresenceRequest) GetConversation() string {
@@ -5096,7 +5550,7 @@ type GetPresenceResponse struct {
 
 func (x *GetPresenceResponse) Reset() {
 	*x = GetPresenceResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[69]
+	mi := &file_parley_v1_chat_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5108,7 +5562,7 @@ func (x *GetPresenceResponse) String() string {
 func (*GetPresenceResponse) ProtoMessage() {}
 
 func (x *GetPresenceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[69]
+	mi := &file_parley_v1_chat_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5121,7 +5575,7 @@ func (x *GetPresenceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPresenceResponse.ProtoReflect.Descriptor instead.
 func (*GetPresenceResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{69}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *GetPresenceResponse) GetOnline() []string {
@@ -5148,7 +5602,7 @@ type SetProfileRequest struct {
 
 func (x *SetProfileRequest) Reset() {
 	*x = SetProfileRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[70]
+	mi := &file_parley_v1_chat_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5160,7 +5614,7 @@ func (x *SetProfileRequest) String() string {
 func (*SetProfileRequest) ProtoMessage() {}
 
 func (x *SetProfileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[70]
+	mi := &file_parley_v1_chat_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5173,7 +5627,7 @@ func (x *SetProfileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetProfileRequest.ProtoReflect.Descriptor instead.
 func (*SetProfileRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{70}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *SetProfileRequest) GetUser() string {
@@ -5213,7 +5667,7 @@ type SetProfileResponse struct {
 
 func (x *SetProfileResponse) Reset() {
 	*x = SetProfileResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[71]
+	mi := &file_parley_v1_chat_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5225,7 +5679,7 @@ func (x *SetProfileResponse) String() string {
 func (*SetProfileResponse) ProtoMessage() {}
 
 func (x *SetProfileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[71]
+	mi := &file_parley_v1_chat_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5238,7 +5692,7 @@ func (x *SetProfileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetProfileResponse.ProtoReflect.Descriptor instead.
 func (*SetProfileResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{71}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{76}
 }
 
 // GetProfileRequest names a user.
@@ -5252,7 +5706,7 @@ type GetProfileRequest struct {
 
 func (x *GetProfileRequest) Reset() {
 	*x = GetProfileRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[72]
+	mi := &file_parley_v1_chat_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5264,7 +5718,7 @@ func (x *GetProfileRequest) String() string {
 func (*GetProfileRequest) ProtoMessage() {}
 
 func (x *GetProfileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[72]
+	mi := &file_parley_v1_chat_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5277,7 +5731,7 @@ func (x *GetProfileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProfileRequest.ProtoReflect.Descriptor instead.
 func (*GetProfileRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{72}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *GetProfileRequest) GetUser() string {
@@ -5309,7 +5763,7 @@ type GetProfileResponse struct {
 
 func (x *GetProfileResponse) Reset() {
 	*x = GetProfileResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[73]
+	mi := &file_parley_v1_chat_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5321,7 +5775,7 @@ func (x *GetProfileResponse) String() string {
 func (*GetProfileResponse) ProtoMessage() {}
 
 func (x *GetProfileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[73]
+	mi := &file_parley_v1_chat_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5334,7 +5788,7 @@ func (x *GetProfileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProfileResponse.ProtoReflect.Descriptor instead.
 func (*GetProfileResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{73}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GetProfileResponse) GetItems() map[string]string {
@@ -5403,7 +5857,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_parley_v1_chat_proto_msgTypes[74]
+	mi := &file_parley_v1_chat_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5415,7 +5869,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[74]
+	mi := &file_parley_v1_chat_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5428,7 +5882,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{74}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Device) GetId() string {
@@ -5491,7 +5945,7 @@ type ConfirmByLinkRequest struct {
 
 func (x *ConfirmByLinkRequest) Reset() {
 	*x = ConfirmByLinkRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[75]
+	mi := &file_parley_v1_chat_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5503,7 +5957,7 @@ func (x *ConfirmByLinkRequest) String() string {
 func (*ConfirmByLinkRequest) ProtoMessage() {}
 
 func (x *ConfirmByLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[75]
+	mi := &file_parley_v1_chat_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5516,7 +5970,7 @@ func (x *ConfirmByLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmByLinkRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmByLinkRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{75}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ConfirmByLinkRequest) GetSecret() string {
@@ -5535,7 +5989,7 @@ type ConfirmByLinkResponse struct {
 
 func (x *ConfirmByLinkResponse) Reset() {
 	*x = ConfirmByLinkResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[76]
+	mi := &file_parley_v1_chat_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5547,7 +6001,7 @@ func (x *ConfirmByLinkResponse) String() string {
 func (*ConfirmByLinkResponse) ProtoMessage() {}
 
 func (x *ConfirmByLinkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[76]
+	mi := &file_parley_v1_chat_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5560,7 +6014,7 @@ func (x *ConfirmByLinkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmByLinkResponse.ProtoReflect.Descriptor instead.
 func (*ConfirmByLinkResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{76}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{81}
 }
 
 // TestDeviceRequest names a device.
@@ -5576,7 +6030,7 @@ type TestDeviceRequest struct {
 
 func (x *TestDeviceRequest) Reset() {
 	*x = TestDeviceRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[77]
+	mi := &file_parley_v1_chat_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5588,7 +6042,7 @@ func (x *TestDeviceRequest) String() string {
 func (*TestDeviceRequest) ProtoMessage() {}
 
 func (x *TestDeviceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[77]
+	mi := &file_parley_v1_chat_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5601,7 +6055,7 @@ func (x *TestDeviceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestDeviceRequest.ProtoReflect.Descriptor instead.
 func (*TestDeviceRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{77}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *TestDeviceRequest) GetUser() string {
@@ -5631,7 +6085,7 @@ type TestDeviceResponse struct {
 
 func (x *TestDeviceResponse) Reset() {
 	*x = TestDeviceResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[78]
+	mi := &file_parley_v1_chat_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5643,7 +6097,7 @@ func (x *TestDeviceResponse) String() string {
 func (*TestDeviceResponse) ProtoMessage() {}
 
 func (x *TestDeviceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[78]
+	mi := &file_parley_v1_chat_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5656,7 +6110,7 @@ func (x *TestDeviceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestDeviceResponse.ProtoReflect.Descriptor instead.
 func (*TestDeviceResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{78}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *TestDeviceResponse) GetAccepted() bool {
@@ -5693,7 +6147,7 @@ type SearchRequest struct {
 
 func (x *SearchRequest) Reset() {
 	*x = SearchRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[79]
+	mi := &file_parley_v1_chat_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5705,7 +6159,7 @@ func (x *SearchRequest) String() string {
 func (*SearchRequest) ProtoMessage() {}
 
 func (x *SearchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[79]
+	mi := &file_parley_v1_chat_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5718,7 +6172,7 @@ func (x *SearchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchRequest.ProtoReflect.Descriptor instead.
 func (*SearchRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{79}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *SearchRequest) GetQuery() string {
@@ -5769,7 +6223,7 @@ type SearchResponse struct {
 
 func (x *SearchResponse) Reset() {
 	*x = SearchResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[80]
+	mi := &file_parley_v1_chat_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5781,7 +6235,7 @@ func (x *SearchResponse) String() string {
 func (*SearchResponse) ProtoMessage() {}
 
 func (x *SearchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[80]
+	mi := &file_parley_v1_chat_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5794,7 +6248,7 @@ func (x *SearchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchResponse.ProtoReflect.Descriptor instead.
 func (*SearchResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{80}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *SearchResponse) GetMessages() []*Message {
@@ -5824,7 +6278,7 @@ type CreateInvitationRequest struct {
 
 func (x *CreateInvitationRequest) Reset() {
 	*x = CreateInvitationRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[81]
+	mi := &file_parley_v1_chat_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5836,7 +6290,7 @@ func (x *CreateInvitationRequest) String() string {
 func (*CreateInvitationRequest) ProtoMessage() {}
 
 func (x *CreateInvitationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[81]
+	mi := &file_parley_v1_chat_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5849,7 +6303,7 @@ func (x *CreateInvitationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateInvitationRequest.ProtoReflect.Descriptor instead.
 func (*CreateInvitationRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{81}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CreateInvitationRequest) GetUses() uint32 {
@@ -5881,7 +6335,7 @@ type CreateInvitationResponse struct {
 
 func (x *CreateInvitationResponse) Reset() {
 	*x = CreateInvitationResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[82]
+	mi := &file_parley_v1_chat_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5893,7 +6347,7 @@ func (x *CreateInvitationResponse) String() string {
 func (*CreateInvitationResponse) ProtoMessage() {}
 
 func (x *CreateInvitationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[82]
+	mi := &file_parley_v1_chat_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5906,7 +6360,7 @@ func (x *CreateInvitationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateInvitationResponse.ProtoReflect.Descriptor instead.
 func (*CreateInvitationResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{82}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CreateInvitationResponse) GetCode() string {
@@ -5941,7 +6395,7 @@ type ListInvitationsRequest struct {
 
 func (x *ListInvitationsRequest) Reset() {
 	*x = ListInvitationsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[83]
+	mi := &file_parley_v1_chat_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5953,7 +6407,7 @@ func (x *ListInvitationsRequest) String() string {
 func (*ListInvitationsRequest) ProtoMessage() {}
 
 func (x *ListInvitationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[83]
+	mi := &file_parley_v1_chat_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5966,7 +6420,7 @@ func (x *ListInvitationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInvitationsRequest.ProtoReflect.Descriptor instead.
 func (*ListInvitationsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{83}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ListInvitationsRequest) GetPageToken() string {
@@ -5989,7 +6443,7 @@ type ListInvitationsResponse struct {
 
 func (x *ListInvitationsResponse) Reset() {
 	*x = ListInvitationsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[84]
+	mi := &file_parley_v1_chat_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6001,7 +6455,7 @@ func (x *ListInvitationsResponse) String() string {
 func (*ListInvitationsResponse) ProtoMessage() {}
 
 func (x *ListInvitationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[84]
+	mi := &file_parley_v1_chat_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6014,7 +6468,7 @@ func (x *ListInvitationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInvitationsResponse.ProtoReflect.Descriptor instead.
 func (*ListInvitationsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{84}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ListInvitationsResponse) GetInvitations() []*Invitation {
@@ -6050,7 +6504,7 @@ type Invitation struct {
 
 func (x *Invitation) Reset() {
 	*x = Invitation{}
-	mi := &file_parley_v1_chat_proto_msgTypes[85]
+	mi := &file_parley_v1_chat_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6062,7 +6516,7 @@ func (x *Invitation) String() string {
 func (*Invitation) ProtoMessage() {}
 
 func (x *Invitation) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[85]
+	mi := &file_parley_v1_chat_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6075,7 +6529,7 @@ func (x *Invitation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invitation.ProtoReflect.Descriptor instead.
 func (*Invitation) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{85}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Invitation) GetInvitationId() string {
@@ -6126,7 +6580,7 @@ type RevokeInvitationRequest struct {
 
 func (x *RevokeInvitationRequest) Reset() {
 	*x = RevokeInvitationRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[86]
+	mi := &file_parley_v1_chat_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6138,7 +6592,7 @@ func (x *RevokeInvitationRequest) String() string {
 func (*RevokeInvitationRequest) ProtoMessage() {}
 
 func (x *RevokeInvitationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[86]
+	mi := &file_parley_v1_chat_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6151,7 +6605,7 @@ func (x *RevokeInvitationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeInvitationRequest.ProtoReflect.Descriptor instead.
 func (*RevokeInvitationRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{86}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RevokeInvitationRequest) GetInvitationId() string {
@@ -6177,7 +6631,7 @@ type RevokeInvitationResponse struct {
 
 func (x *RevokeInvitationResponse) Reset() {
 	*x = RevokeInvitationResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[87]
+	mi := &file_parley_v1_chat_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6189,7 +6643,7 @@ func (x *RevokeInvitationResponse) String() string {
 func (*RevokeInvitationResponse) ProtoMessage() {}
 
 func (x *RevokeInvitationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[87]
+	mi := &file_parley_v1_chat_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6202,7 +6656,7 @@ func (x *RevokeInvitationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeInvitationResponse.ProtoReflect.Descriptor instead.
 func (*RevokeInvitationResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{87}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{92}
 }
 
 // ListAccountsRequest asks for a page of accounts.
@@ -6218,7 +6672,7 @@ type ListAccountsRequest struct {
 
 func (x *ListAccountsRequest) Reset() {
 	*x = ListAccountsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[88]
+	mi := &file_parley_v1_chat_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6230,7 +6684,7 @@ func (x *ListAccountsRequest) String() string {
 func (*ListAccountsRequest) ProtoMessage() {}
 
 func (x *ListAccountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[88]
+	mi := &file_parley_v1_chat_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6243,7 +6697,7 @@ func (x *ListAccountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccountsRequest.ProtoReflect.Descriptor instead.
 func (*ListAccountsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{88}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListAccountsRequest) GetPattern() string {
@@ -6273,7 +6727,7 @@ type ListAccountsResponse struct {
 
 func (x *ListAccountsResponse) Reset() {
 	*x = ListAccountsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[89]
+	mi := &file_parley_v1_chat_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6285,7 +6739,7 @@ func (x *ListAccountsResponse) String() string {
 func (*ListAccountsResponse) ProtoMessage() {}
 
 func (x *ListAccountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[89]
+	mi := &file_parley_v1_chat_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6298,7 +6752,7 @@ func (x *ListAccountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccountsResponse.ProtoReflect.Descriptor instead.
 func (*ListAccountsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{89}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ListAccountsResponse) GetAccounts() []*Account {
@@ -6343,7 +6797,7 @@ type Account struct {
 
 func (x *Account) Reset() {
 	*x = Account{}
-	mi := &file_parley_v1_chat_proto_msgTypes[90]
+	mi := &file_parley_v1_chat_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6355,7 +6809,7 @@ func (x *Account) String() string {
 func (*Account) ProtoMessage() {}
 
 func (x *Account) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[90]
+	mi := &file_parley_v1_chat_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6368,7 +6822,7 @@ func (x *Account) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Account.ProtoReflect.Descriptor instead.
 func (*Account) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{90}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Account) GetName() string {
@@ -6449,7 +6903,7 @@ type SetDisabledRequest struct {
 
 func (x *SetDisabledRequest) Reset() {
 	*x = SetDisabledRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[91]
+	mi := &file_parley_v1_chat_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6461,7 +6915,7 @@ func (x *SetDisabledRequest) String() string {
 func (*SetDisabledRequest) ProtoMessage() {}
 
 func (x *SetDisabledRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[91]
+	mi := &file_parley_v1_chat_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6474,7 +6928,7 @@ func (x *SetDisabledRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetDisabledRequest.ProtoReflect.Descriptor instead.
 func (*SetDisabledRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{91}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *SetDisabledRequest) GetUser() string {
@@ -6507,7 +6961,7 @@ type SetDisabledResponse struct {
 
 func (x *SetDisabledResponse) Reset() {
 	*x = SetDisabledResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[92]
+	mi := &file_parley_v1_chat_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6519,7 +6973,7 @@ func (x *SetDisabledResponse) String() string {
 func (*SetDisabledResponse) ProtoMessage() {}
 
 func (x *SetDisabledResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[92]
+	mi := &file_parley_v1_chat_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6532,7 +6986,7 @@ func (x *SetDisabledResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetDisabledResponse.ProtoReflect.Descriptor instead.
 func (*SetDisabledResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{92}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{97}
 }
 
 // EnableBrowserPushRequest has no arguments: only root names other hosts.
@@ -6544,7 +6998,7 @@ type EnableBrowserPushRequest struct {
 
 func (x *EnableBrowserPushRequest) Reset() {
 	*x = EnableBrowserPushRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[93]
+	mi := &file_parley_v1_chat_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6556,7 +7010,7 @@ func (x *EnableBrowserPushRequest) String() string {
 func (*EnableBrowserPushRequest) ProtoMessage() {}
 
 func (x *EnableBrowserPushRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[93]
+	mi := &file_parley_v1_chat_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6569,7 +7023,7 @@ func (x *EnableBrowserPushRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnableBrowserPushRequest.ProtoReflect.Descriptor instead.
 func (*EnableBrowserPushRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{93}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{98}
 }
 
 // EnableBrowserPushResponse confirms the change.
@@ -6581,7 +7035,7 @@ type EnableBrowserPushResponse struct {
 
 func (x *EnableBrowserPushResponse) Reset() {
 	*x = EnableBrowserPushResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[94]
+	mi := &file_parley_v1_chat_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6593,7 +7047,7 @@ func (x *EnableBrowserPushResponse) String() string {
 func (*EnableBrowserPushResponse) ProtoMessage() {}
 
 func (x *EnableBrowserPushResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[94]
+	mi := &file_parley_v1_chat_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6606,7 +7060,7 @@ func (x *EnableBrowserPushResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnableBrowserPushResponse.ProtoReflect.Descriptor instead.
 func (*EnableBrowserPushResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{94}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{99}
 }
 
 // CreateResetLinkRequest describes a new reset link.
@@ -6622,7 +7076,7 @@ type CreateResetLinkRequest struct {
 
 func (x *CreateResetLinkRequest) Reset() {
 	*x = CreateResetLinkRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[95]
+	mi := &file_parley_v1_chat_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6634,7 +7088,7 @@ func (x *CreateResetLinkRequest) String() string {
 func (*CreateResetLinkRequest) ProtoMessage() {}
 
 func (x *CreateResetLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[95]
+	mi := &file_parley_v1_chat_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6647,7 +7101,7 @@ func (x *CreateResetLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResetLinkRequest.ProtoReflect.Descriptor instead.
 func (*CreateResetLinkRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{95}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *CreateResetLinkRequest) GetUser() string {
@@ -6677,7 +7131,7 @@ type CreateResetLinkResponse struct {
 
 func (x *CreateResetLinkResponse) Reset() {
 	*x = CreateResetLinkResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[96]
+	mi := &file_parley_v1_chat_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6689,7 +7143,7 @@ func (x *CreateResetLinkResponse) String() string {
 func (*CreateResetLinkResponse) ProtoMessage() {}
 
 func (x *CreateResetLinkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[96]
+	mi := &file_parley_v1_chat_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6702,7 +7156,7 @@ func (x *CreateResetLinkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResetLinkResponse.ProtoReflect.Descriptor instead.
 func (*CreateResetLinkResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{96}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *CreateResetLinkResponse) GetCode() string {
@@ -6736,7 +7190,7 @@ type ResetPasswordRequest struct {
 
 func (x *ResetPasswordRequest) Reset() {
 	*x = ResetPasswordRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[97]
+	mi := &file_parley_v1_chat_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6748,7 +7202,7 @@ func (x *ResetPasswordRequest) String() string {
 func (*ResetPasswordRequest) ProtoMessage() {}
 
 func (x *ResetPasswordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[97]
+	mi := &file_parley_v1_chat_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6761,7 +7215,7 @@ func (x *ResetPasswordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetPasswordRequest.ProtoReflect.Descriptor instead.
 func (*ResetPasswordRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{97}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ResetPasswordRequest) GetUser() string {
@@ -6801,7 +7255,7 @@ type ResetPasswordResponse struct {
 
 func (x *ResetPasswordResponse) Reset() {
 	*x = ResetPasswordResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[98]
+	mi := &file_parley_v1_chat_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6813,7 +7267,7 @@ func (x *ResetPasswordResponse) String() string {
 func (*ResetPasswordResponse) ProtoMessage() {}
 
 func (x *ResetPasswordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[98]
+	mi := &file_parley_v1_chat_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6826,7 +7280,7 @@ func (x *ResetPasswordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetPasswordResponse.ProtoReflect.Descriptor instead.
 func (*ResetPasswordResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{98}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{103}
 }
 
 // BeginSSOLoginRequest says where the provider shall send the browser back to.
@@ -6840,7 +7294,7 @@ type BeginSSOLoginRequest struct {
 
 func (x *BeginSSOLoginRequest) Reset() {
 	*x = BeginSSOLoginRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[99]
+	mi := &file_parley_v1_chat_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6852,7 +7306,7 @@ func (x *BeginSSOLoginRequest) String() string {
 func (*BeginSSOLoginRequest) ProtoMessage() {}
 
 func (x *BeginSSOLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[99]
+	mi := &file_parley_v1_chat_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6865,7 +7319,7 @@ func (x *BeginSSOLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginSSOLoginRequest.ProtoReflect.Descriptor instead.
 func (*BeginSSOLoginRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{99}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *BeginSSOLoginRequest) GetRedirectUri() string {
@@ -6892,7 +7346,7 @@ type BeginSSOLoginResponse struct {
 
 func (x *BeginSSOLoginResponse) Reset() {
 	*x = BeginSSOLoginResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[100]
+	mi := &file_parley_v1_chat_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6904,7 +7358,7 @@ func (x *BeginSSOLoginResponse) String() string {
 func (*BeginSSOLoginResponse) ProtoMessage() {}
 
 func (x *BeginSSOLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[100]
+	mi := &file_parley_v1_chat_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6917,7 +7371,7 @@ func (x *BeginSSOLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginSSOLoginResponse.ProtoReflect.Descriptor instead.
 func (*BeginSSOLoginResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{100}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *BeginSSOLoginResponse) GetUrl() string {
@@ -6965,7 +7419,7 @@ type FinishSSOLoginRequest struct {
 
 func (x *FinishSSOLoginRequest) Reset() {
 	*x = FinishSSOLoginRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[101]
+	mi := &file_parley_v1_chat_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6977,7 +7431,7 @@ func (x *FinishSSOLoginRequest) String() string {
 func (*FinishSSOLoginRequest) ProtoMessage() {}
 
 func (x *FinishSSOLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[101]
+	mi := &file_parley_v1_chat_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6990,7 +7444,7 @@ func (x *FinishSSOLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishSSOLoginRequest.ProtoReflect.Descriptor instead.
 func (*FinishSSOLoginRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{101}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *FinishSSOLoginRequest) GetRedirectUri() string {
@@ -7038,7 +7492,7 @@ type FinishSSOLoginResponse struct {
 
 func (x *FinishSSOLoginResponse) Reset() {
 	*x = FinishSSOLoginResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[102]
+	mi := &file_parley_v1_chat_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7050,7 +7504,7 @@ func (x *FinishSSOLoginResponse) String() string {
 func (*FinishSSOLoginResponse) ProtoMessage() {}
 
 func (x *FinishSSOLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[102]
+	mi := &file_parley_v1_chat_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7063,7 +7517,7 @@ func (x *FinishSSOLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishSSOLoginResponse.ProtoReflect.Descriptor instead.
 func (*FinishSSOLoginResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{102}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *FinishSSOLoginResponse) GetProof() string {
@@ -7107,7 +7561,7 @@ type SSOLoginRequest struct {
 
 func (x *SSOLoginRequest) Reset() {
 	*x = SSOLoginRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[103]
+	mi := &file_parley_v1_chat_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7119,7 +7573,7 @@ func (x *SSOLoginRequest) String() string {
 func (*SSOLoginRequest) ProtoMessage() {}
 
 func (x *SSOLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[103]
+	mi := &file_parley_v1_chat_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7132,7 +7586,7 @@ func (x *SSOLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SSOLoginRequest.ProtoReflect.Descriptor instead.
 func (*SSOLoginRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{103}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SSOLoginRequest) GetProof() string {
@@ -7164,7 +7618,7 @@ type SSOLoginResponse struct {
 
 func (x *SSOLoginResponse) Reset() {
 	*x = SSOLoginResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[104]
+	mi := &file_parley_v1_chat_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7176,7 +7630,7 @@ func (x *SSOLoginResponse) String() string {
 func (*SSOLoginResponse) ProtoMessage() {}
 
 func (x *SSOLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[104]
+	mi := &file_parley_v1_chat_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7189,7 +7643,7 @@ func (x *SSOLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SSOLoginResponse.ProtoReflect.Descriptor instead.
 func (*SSOLoginResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{104}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SSOLoginResponse) GetUser() string {
@@ -7226,7 +7680,7 @@ type LinkSSOIdentityRequest struct {
 
 func (x *LinkSSOIdentityRequest) Reset() {
 	*x = LinkSSOIdentityRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[105]
+	mi := &file_parley_v1_chat_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7238,7 +7692,7 @@ func (x *LinkSSOIdentityRequest) String() string {
 func (*LinkSSOIdentityRequest) ProtoMessage() {}
 
 func (x *LinkSSOIdentityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[105]
+	mi := &file_parley_v1_chat_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7251,7 +7705,7 @@ func (x *LinkSSOIdentityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkSSOIdentityRequest.ProtoReflect.Descriptor instead.
 func (*LinkSSOIdentityRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{105}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *LinkSSOIdentityRequest) GetUser() string {
@@ -7277,7 +7731,7 @@ type LinkSSOIdentityResponse struct {
 
 func (x *LinkSSOIdentityResponse) Reset() {
 	*x = LinkSSOIdentityResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[106]
+	mi := &file_parley_v1_chat_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7289,7 +7743,7 @@ func (x *LinkSSOIdentityResponse) String() string {
 func (*LinkSSOIdentityResponse) ProtoMessage() {}
 
 func (x *LinkSSOIdentityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[106]
+	mi := &file_parley_v1_chat_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7302,7 +7756,7 @@ func (x *LinkSSOIdentityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkSSOIdentityResponse.ProtoReflect.Descriptor instead.
 func (*LinkSSOIdentityResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{106}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{111}
 }
 
 var File_parley_v1_chat_proto protoreflect.FileDescriptor
@@ -7624,7 +8078,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\fconversation\x18\x02 \x01(\tR\fconversation\x12\x13\n" +
 	"\x05up_to\x18\x03 \x01(\tR\x04upTo\x12#\n" +
 	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x0e\n" +
-	"\fMarkResponse\"\xe3\x03\n" +
+	"\fMarkResponse\"\x99\x04\n" +
 	"\x06Report\x12\"\n" +
 	"\fconversation\x18\x01 \x01(\tR\fconversation\x12,\n" +
 	"\amessage\x18\x02 \x01(\v2\x12.parley.v1.MessageR\amessage\x12\x14\n" +
@@ -7640,7 +8094,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\fescalates_at\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\vescalatesAt\x12\x18\n" +
 	"\ainvited\x18\v \x01(\bR\ainvited\x12\x12\n" +
-	"\x04text\x18\f \x01(\tR\x04text\x1a9\n" +
+	"\x04text\x18\f \x01(\tR\x04text\x12\x16\n" +
+	"\x06alerts\x18\r \x01(\rR\x06alerts\x12\x1c\n" +
+	"\tselection\x18\x0e \x01(\tR\tselection\x1a9\n" +
 	"\vCountsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"7\n" +
@@ -7666,7 +8122,42 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12,\n" +
 	"\x12utc_offset_minutes\x18\x02 \x01(\x05R\x10utcOffsetMinutes\"A\n" +
 	"\x12ListUrgentResponse\x12+\n" +
-	"\areports\x18\x01 \x03(\v2\x11.parley.v1.ReportR\areports\"x\n" +
+	"\areports\x18\x01 \x03(\v2\x11.parley.v1.ReportR\areports\"l\n" +
+	"\x11ListAlertsRequest\x12\x12\n" +
+	"\x04room\x18\x01 \x01(\tR\x04room\x12\x0e\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\x12\x12\n" +
+	"\x04skip\x18\x03 \x01(\rR\x04skip\x12\x1f\n" +
+	"\vcounts_only\x18\x04 \x01(\bR\n" +
+	"countsOnly\"\xdf\x01\n" +
+	"\x12ListAlertsResponse\x12\x16\n" +
+	"\x06firing\x18\x01 \x01(\rR\x06firing\x12 \n" +
+	"\vunconfirmed\x18\x02 \x01(\rR\vunconfirmed\x12\x17\n" +
+	"\aon_call\x18\x03 \x01(\tR\x06onCall\x12\x1a\n" +
+	"\bproblems\x18\x04 \x03(\tR\bproblems\x12(\n" +
+	"\x06alerts\x18\x05 \x03(\v2\x10.parley.v1.AlertR\x06alerts\x12\x1c\n" +
+	"\tselection\x18\x06 \x01(\tR\tselection\x12\x12\n" +
+	"\x04more\x18\a \x01(\bR\x04more\"\xe9\x02\n" +
+	"\x05Alert\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
+	"\x05title\x18\x02 \x01(\tR\x05title\x12\x18\n" +
+	"\awebhook\x18\x03 \x01(\tR\awebhook\x12\x16\n" +
+	"\x06status\x18\x04 \x01(\tR\x06status\x120\n" +
+	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1d\n" +
+	"\n" +
+	"message_id\x18\x06 \x01(\tR\tmessageId\x12\x1c\n" +
+	"\tescalated\x18\a \x01(\bR\tescalated\x12!\n" +
+	"\fconfirmed_by\x18\b \x01(\tR\vconfirmedBy\x12=\n" +
+	"\fconfirmed_at\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\vconfirmedAt\x12\x19\n" +
+	"\bcan_undo\x18\n" +
+	" \x01(\bR\acanUndo\x12\x1c\n" +
+	"\tselection\x18\v \x01(\tR\tselection\"\x81\x01\n" +
+	"\x14ConfirmAlertsRequest\x12\x12\n" +
+	"\x04room\x18\x01 \x01(\tR\x04room\x12\x1c\n" +
+	"\tselection\x18\x02 \x01(\tR\tselection\x12\x12\n" +
+	"\x04undo\x18\x03 \x01(\bR\x04undo\x12#\n" +
+	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"-\n" +
+	"\x15ConfirmAlertsResponse\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\rR\x05count\"x\n" +
 	"\x12GetPresenceRequest\x12\"\n" +
 	"\fconversation\x18\x01 \x01(\tR\fconversation\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x16\n" +
@@ -7833,7 +8324,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x10ROOM_ROLE_MEMBER\x10\x03\x12\x15\n" +
 	"\x11ROOM_ROLE_SPEAKER\x10\x06\x12\x17\n" +
 	"\x13ROOM_ROLE_MODERATOR\x10\x04\x12\x13\n" +
-	"\x0fROOM_ROLE_OWNER\x10\x052\xeb\x1a\n" +
+	"\x0fROOM_ROLE_OWNER\x10\x052\x8a\x1c\n" +
 	"\vChatService\x12I\n" +
 	"\n" +
 	"CreateUser\x12\x1c.parley.v1.CreateUserRequest\x1a\x1d.parley.v1.CreateUserResponse\x12I\n" +
@@ -7871,6 +8362,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\n" +
 	"ListUrgent\x12\x1c.parley.v1.ListUrgentRequest\x1a\x1d.parley.v1.ListUrgentResponse\x12I\n" +
 	"\n" +
+	"ListAlerts\x12\x1c.parley.v1.ListAlertsRequest\x1a\x1d.parley.v1.ListAlertsResponse\x12R\n" +
+	"\rConfirmAlerts\x12\x1f.parley.v1.ConfirmAlertsRequest\x1a .parley.v1.ConfirmAlertsResponse\x12I\n" +
+	"\n" +
 	"SetProfile\x12\x1c.parley.v1.SetProfileRequest\x1a\x1d.parley.v1.SetProfileResponse\x12I\n" +
 	"\n" +
 	"GetProfile\x12\x1c.parley.v1.GetProfileRequest\x1a\x1d.parley.v1.GetProfileResponse\x12I\n" +
@@ -7904,7 +8398,7 @@ func file_parley_v1_chat_proto_rawDescGZIP() []byte {
 }
 
 var file_parley_v1_chat_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 111)
+var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 116)
 var file_parley_v1_chat_proto_goTypes = []any{
 	(Scope)(0),                        // 0: parley.v1.Scope
 	(Role)(0),                         // 1: parley.v1.Role
@@ -7977,75 +8471,80 @@ var file_parley_v1_chat_proto_goTypes = []any{
 	(*PreviewReportResponse)(nil),     // 68: parley.v1.PreviewReportResponse
 	(*ListUrgentRequest)(nil),         // 69: parley.v1.ListUrgentRequest
 	(*ListUrgentResponse)(nil),        // 70: parley.v1.ListUrgentResponse
-	(*GetPresenceRequest)(nil),        // 71: parley.v1.GetPresenceRequest
-	(*GetPresenceResponse)(nil),       // 72: parley.v1.GetPresenceResponse
-	(*SetProfileRequest)(nil),         // 73: parley.v1.SetProfileRequest
-	(*SetProfileResponse)(nil),        // 74: parley.v1.SetProfileResponse
-	(*GetProfileRequest)(nil),         // 75: parley.v1.GetProfileRequest
-	(*GetProfileResponse)(nil),        // 76: parley.v1.GetProfileResponse
-	(*Device)(nil),                    // 77: parley.v1.Device
-	(*ConfirmByLinkRequest)(nil),      // 78: parley.v1.ConfirmByLinkRequest
-	(*ConfirmByLinkResponse)(nil),     // 79: parley.v1.ConfirmByLinkResponse
-	(*TestDeviceRequest)(nil),         // 80: parley.v1.TestDeviceRequest
-	(*TestDeviceResponse)(nil),        // 81: parley.v1.TestDeviceResponse
-	(*SearchRequest)(nil),             // 82: parley.v1.SearchRequest
-	(*SearchResponse)(nil),            // 83: parley.v1.SearchResponse
-	(*CreateInvitationRequest)(nil),   // 84: parley.v1.CreateInvitationRequest
-	(*CreateInvitationResponse)(nil),  // 85: parley.v1.CreateInvitationResponse
-	(*ListInvitationsRequest)(nil),    // 86: parley.v1.ListInvitationsRequest
-	(*ListInvitationsResponse)(nil),   // 87: parley.v1.ListInvitationsResponse
-	(*Invitation)(nil),                // 88: parley.v1.Invitation
-	(*RevokeInvitationRequest)(nil),   // 89: parley.v1.RevokeInvitationRequest
-	(*RevokeInvitationResponse)(nil),  // 90: parley.v1.RevokeInvitationResponse
-	(*ListAccountsRequest)(nil),       // 91: parley.v1.ListAccountsRequest
-	(*ListAccountsResponse)(nil),      // 92: parley.v1.ListAccountsResponse
-	(*Account)(nil),                   // 93: parley.v1.Account
-	(*SetDisabledRequest)(nil),        // 94: parley.v1.SetDisabledRequest
-	(*SetDisabledResponse)(nil),       // 95: parley.v1.SetDisabledResponse
-	(*EnableBrowserPushRequest)(nil),  // 96: parley.v1.EnableBrowserPushRequest
-	(*EnableBrowserPushResponse)(nil), // 97: parley.v1.EnableBrowserPushResponse
-	(*CreateResetLinkRequest)(nil),    // 98: parley.v1.CreateResetLinkRequest
-	(*CreateResetLinkResponse)(nil),   // 99: parley.v1.CreateResetLinkResponse
-	(*ResetPasswordRequest)(nil),      // 100: parley.v1.ResetPasswordRequest
-	(*ResetPasswordResponse)(nil),     // 101: parley.v1.ResetPasswordResponse
-	(*BeginSSOLoginRequest)(nil),      // 102: parley.v1.BeginSSOLoginRequest
-	(*BeginSSOLoginResponse)(nil),     // 103: parley.v1.BeginSSOLoginResponse
-	(*FinishSSOLoginRequest)(nil),     // 104: parley.v1.FinishSSOLoginRequest
-	(*FinishSSOLoginResponse)(nil),    // 105: parley.v1.FinishSSOLoginResponse
-	(*SSOLoginRequest)(nil),           // 106: parley.v1.SSOLoginRequest
-	(*SSOLoginResponse)(nil),          // 107: parley.v1.SSOLoginResponse
-	(*LinkSSOIdentityRequest)(nil),    // 108: parley.v1.LinkSSOIdentityRequest
-	(*LinkSSOIdentityResponse)(nil),   // 109: parley.v1.LinkSSOIdentityResponse
-	nil,                               // 110: parley.v1.Message.AttributesEntry
-	nil,                               // 111: parley.v1.SendRequest.AttributesEntry
-	nil,                               // 112: parley.v1.Report.CountsEntry
-	nil,                               // 113: parley.v1.GetProfileResponse.ItemsEntry
-	(*timestamppb.Timestamp)(nil),     // 114: google.protobuf.Timestamp
+	(*ListAlertsRequest)(nil),         // 71: parley.v1.ListAlertsRequest
+	(*ListAlertsResponse)(nil),        // 72: parley.v1.ListAlertsResponse
+	(*Alert)(nil),                     // 73: parley.v1.Alert
+	(*ConfirmAlertsRequest)(nil),      // 74: parley.v1.ConfirmAlertsRequest
+	(*ConfirmAlertsResponse)(nil),     // 75: parley.v1.ConfirmAlertsResponse
+	(*GetPresenceRequest)(nil),        // 76: parley.v1.GetPresenceRequest
+	(*GetPresenceResponse)(nil),       // 77: parley.v1.GetPresenceResponse
+	(*SetProfileRequest)(nil),         // 78: parley.v1.SetProfileRequest
+	(*SetProfileResponse)(nil),        // 79: parley.v1.SetProfileResponse
+	(*GetProfileRequest)(nil),         // 80: parley.v1.GetProfileRequest
+	(*GetProfileResponse)(nil),        // 81: parley.v1.GetProfileResponse
+	(*Device)(nil),                    // 82: parley.v1.Device
+	(*ConfirmByLinkRequest)(nil),      // 83: parley.v1.ConfirmByLinkRequest
+	(*ConfirmByLinkResponse)(nil),     // 84: parley.v1.ConfirmByLinkResponse
+	(*TestDeviceRequest)(nil),         // 85: parley.v1.TestDeviceRequest
+	(*TestDeviceResponse)(nil),        // 86: parley.v1.TestDeviceResponse
+	(*SearchRequest)(nil),             // 87: parley.v1.SearchRequest
+	(*SearchResponse)(nil),            // 88: parley.v1.SearchResponse
+	(*CreateInvitationRequest)(nil),   // 89: parley.v1.CreateInvitationRequest
+	(*CreateInvitationResponse)(nil),  // 90: parley.v1.CreateInvitationResponse
+	(*ListInvitationsRequest)(nil),    // 91: parley.v1.ListInvitationsRequest
+	(*ListInvitationsResponse)(nil),   // 92: parley.v1.ListInvitationsResponse
+	(*Invitation)(nil),                // 93: parley.v1.Invitation
+	(*RevokeInvitationRequest)(nil),   // 94: parley.v1.RevokeInvitationRequest
+	(*RevokeInvitationResponse)(nil),  // 95: parley.v1.RevokeInvitationResponse
+	(*ListAccountsRequest)(nil),       // 96: parley.v1.ListAccountsRequest
+	(*ListAccountsResponse)(nil),      // 97: parley.v1.ListAccountsResponse
+	(*Account)(nil),                   // 98: parley.v1.Account
+	(*SetDisabledRequest)(nil),        // 99: parley.v1.SetDisabledRequest
+	(*SetDisabledResponse)(nil),       // 100: parley.v1.SetDisabledResponse
+	(*EnableBrowserPushRequest)(nil),  // 101: parley.v1.EnableBrowserPushRequest
+	(*EnableBrowserPushResponse)(nil), // 102: parley.v1.EnableBrowserPushResponse
+	(*CreateResetLinkRequest)(nil),    // 103: parley.v1.CreateResetLinkRequest
+	(*CreateResetLinkResponse)(nil),   // 104: parley.v1.CreateResetLinkResponse
+	(*ResetPasswordRequest)(nil),      // 105: parley.v1.ResetPasswordRequest
+	(*ResetPasswordResponse)(nil),     // 106: parley.v1.ResetPasswordResponse
+	(*BeginSSOLoginRequest)(nil),      // 107: parley.v1.BeginSSOLoginRequest
+	(*BeginSSOLoginResponse)(nil),     // 108: parley.v1.BeginSSOLoginResponse
+	(*FinishSSOLoginRequest)(nil),     // 109: parley.v1.FinishSSOLoginRequest
+	(*FinishSSOLoginResponse)(nil),    // 110: parley.v1.FinishSSOLoginResponse
+	(*SSOLoginRequest)(nil),           // 111: parley.v1.SSOLoginRequest
+	(*SSOLoginResponse)(nil),          // 112: parley.v1.SSOLoginResponse
+	(*LinkSSOIdentityRequest)(nil),    // 113: parley.v1.LinkSSOIdentityRequest
+	(*LinkSSOIdentityResponse)(nil),   // 114: parley.v1.LinkSSOIdentityResponse
+	nil,                               // 115: parley.v1.Message.AttributesEntry
+	nil,                               // 116: parley.v1.SendRequest.AttributesEntry
+	nil,                               // 117: parley.v1.Report.CountsEntry
+	nil,                               // 118: parley.v1.GetProfileResponse.ItemsEntry
+	(*timestamppb.Timestamp)(nil),     // 119: google.protobuf.Timestamp
 }
 var file_parley_v1_chat_proto_depIdxs = []int32{
-	114, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
-	110, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
+	119, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
+	115, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
 	3,   // 2: parley.v1.CreateUserRequest.once:type_name -> parley.v1.Once
 	3,   // 3: parley.v1.DeleteUserRequest.once:type_name -> parley.v1.Once
 	3,   // 4: parley.v1.SendRequest.once:type_name -> parley.v1.Once
-	111, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
+	116, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
 	4,   // 6: parley.v1.InboxResponse.messages:type_name -> parley.v1.Message
 	3,   // 7: parley.v1.AckRequest.once:type_name -> parley.v1.Once
 	4,   // 8: parley.v1.WatchResponse.message:type_name -> parley.v1.Message
 	19,  // 9: parley.v1.WatchResponse.event:type_name -> parley.v1.Event
-	114, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
+	119, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
 	2,   // 11: parley.v1.Event.role:type_name -> parley.v1.RoomRole
 	2,   // 12: parley.v1.Event.previous_role:type_name -> parley.v1.RoomRole
 	40,  // 13: parley.v1.Event.settings:type_name -> parley.v1.RoomSettings
 	0,   // 14: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
-	114, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
+	119, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
 	0,   // 16: parley.v1.Token.scope:type_name -> parley.v1.Scope
-	114, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	119, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
 	26,  // 18: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
 	39,  // 19: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
 	38,  // 20: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
 	37,  // 21: parley.v1.ClusterStatusResponse.round_trips:type_name -> parley.v1.RoundTrip
-	114, // 22: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
+	119, // 22: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
 	1,   // 23: parley.v1.Member.role:type_name -> parley.v1.Role
 	2,   // 24: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
 	40,  // 25: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
@@ -8065,120 +8564,128 @@ var file_parley_v1_chat_proto_depIdxs = []int32{
 	3,   // 39: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
 	4,   // 40: parley.v1.Report.message:type_name -> parley.v1.Message
 	64,  // 41: parley.v1.Report.recipients:type_name -> parley.v1.Recipient
-	112, // 42: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
-	114, // 43: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
+	117, // 42: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
+	119, // 43: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
 	63,  // 44: parley.v1.GetReportResponse.report:type_name -> parley.v1.Report
 	63,  // 45: parley.v1.PreviewReportResponse.report:type_name -> parley.v1.Report
 	63,  // 46: parley.v1.ListUrgentResponse.reports:type_name -> parley.v1.Report
-	3,   // 47: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
-	113, // 48: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
-	77,  // 49: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
-	114, // 50: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
-	4,   // 51: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
-	114, // 52: parley.v1.CreateInvitationResponse.expires:type_name -> google.protobuf.Timestamp
-	88,  // 53: parley.v1.ListInvitationsResponse.invitations:type_name -> parley.v1.Invitation
-	114, // 54: parley.v1.Invitation.expires:type_name -> google.protobuf.Timestamp
-	3,   // 55: parley.v1.RevokeInvitationRequest.once:type_name -> parley.v1.Once
-	93,  // 56: parley.v1.ListAccountsResponse.accounts:type_name -> parley.v1.Account
-	114, // 57: parley.v1.Account.reset_expires:type_name -> google.protobuf.Timestamp
-	3,   // 58: parley.v1.SetDisabledRequest.once:type_name -> parley.v1.Once
-	114, // 59: parley.v1.CreateResetLinkResponse.expires:type_name -> google.protobuf.Timestamp
-	3,   // 60: parley.v1.ResetPasswordRequest.once:type_name -> parley.v1.Once
-	5,   // 61: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
-	7,   // 62: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
-	9,   // 63: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
-	11,  // 64: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
-	13,  // 65: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
-	15,  // 66: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
-	17,  // 67: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
-	20,  // 68: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
-	22,  // 69: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
-	24,  // 70: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
-	27,  // 71: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
-	29,  // 72: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
-	31,  // 73: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
-	33,  // 74: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
-	42,  // 75: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
-	45,  // 76: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
-	47,  // 77: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
-	49,  // 78: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
-	51,  // 79: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
-	54,  // 80: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
-	56,  // 81: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
-	82,  // 82: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
-	58,  // 83: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
-	71,  // 84: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
-	61,  // 85: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
-	65,  // 86: parley.v1.ChatService.GetReport:input_type -> parley.v1.GetReportRequest
-	67,  // 87: parley.v1.ChatService.PreviewReport:input_type -> parley.v1.PreviewReportRequest
-	69,  // 88: parley.v1.ChatService.ListUrgent:input_type -> parley.v1.ListUrgentRequest
-	73,  // 89: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
-	75,  // 90: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
-	80,  // 91: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
-	78,  // 92: parley.v1.ChatService.ConfirmByLink:input_type -> parley.v1.ConfirmByLinkRequest
-	84,  // 93: parley.v1.ChatService.CreateInvitation:input_type -> parley.v1.CreateInvitationRequest
-	86,  // 94: parley.v1.ChatService.ListInvitations:input_type -> parley.v1.ListInvitationsRequest
-	89,  // 95: parley.v1.ChatService.RevokeInvitation:input_type -> parley.v1.RevokeInvitationRequest
-	91,  // 96: parley.v1.ChatService.ListAccounts:input_type -> parley.v1.ListAccountsRequest
-	94,  // 97: parley.v1.ChatService.SetDisabled:input_type -> parley.v1.SetDisabledRequest
-	96,  // 98: parley.v1.ChatService.EnableBrowserPush:input_type -> parley.v1.EnableBrowserPushRequest
-	98,  // 99: parley.v1.ChatService.CreateResetLink:input_type -> parley.v1.CreateResetLinkRequest
-	100, // 100: parley.v1.ChatService.ResetPassword:input_type -> parley.v1.ResetPasswordRequest
-	102, // 101: parley.v1.ChatService.BeginSSOLogin:input_type -> parley.v1.BeginSSOLoginRequest
-	104, // 102: parley.v1.ChatService.FinishSSOLogin:input_type -> parley.v1.FinishSSOLoginRequest
-	106, // 103: parley.v1.ChatService.SSOLogin:input_type -> parley.v1.SSOLoginRequest
-	108, // 104: parley.v1.ChatService.LinkSSOIdentity:input_type -> parley.v1.LinkSSOIdentityRequest
-	35,  // 105: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
-	6,   // 106: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
-	8,   // 107: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
-	10,  // 108: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
-	12,  // 109: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
-	14,  // 110: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
-	16,  // 111: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
-	18,  // 112: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
-	21,  // 113: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
-	23,  // 114: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
-	25,  // 115: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
-	28,  // 116: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
-	30,  // 117: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
-	32,  // 118: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
-	34,  // 119: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
-	43,  // 120: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
-	46,  // 121: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
-	48,  // 122: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
-	50,  // 123: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
-	52,  // 124: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
-	55,  // 125: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
-	57,  // 126: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
-	83,  // 127: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
-	60,  // 128: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
-	72,  // 129: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
-	62,  // 130: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
-	66,  // 131: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
-	68,  // 132: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
-	70,  // 133: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
-	74,  // 134: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
-	76,  // 135: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
-	81,  // 136: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
-	79,  // 137: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
-	85,  // 138: parley.v1.ChatService.CreateInvitation:output_type -> parley.v1.CreateInvitationResponse
-	87,  // 139: parley.v1.ChatService.ListInvitations:output_type -> parley.v1.ListInvitationsResponse
-	90,  // 140: parley.v1.ChatService.RevokeInvitation:output_type -> parley.v1.RevokeInvitationResponse
-	92,  // 141: parley.v1.ChatService.ListAccounts:output_type -> parley.v1.ListAccountsResponse
-	95,  // 142: parley.v1.ChatService.SetDisabled:output_type -> parley.v1.SetDisabledResponse
-	97,  // 143: parley.v1.ChatService.EnableBrowserPush:output_type -> parley.v1.EnableBrowserPushResponse
-	99,  // 144: parley.v1.ChatService.CreateResetLink:output_type -> parley.v1.CreateResetLinkResponse
-	101, // 145: parley.v1.ChatService.ResetPassword:output_type -> parley.v1.ResetPasswordResponse
-	103, // 146: parley.v1.ChatService.BeginSSOLogin:output_type -> parley.v1.BeginSSOLoginResponse
-	105, // 147: parley.v1.ChatService.FinishSSOLogin:output_type -> parley.v1.FinishSSOLoginResponse
-	107, // 148: parley.v1.ChatService.SSOLogin:output_type -> parley.v1.SSOLoginResponse
-	109, // 149: parley.v1.ChatService.LinkSSOIdentity:output_type -> parley.v1.LinkSSOIdentityResponse
-	36,  // 150: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
-	106, // [106:151] is the sub-list for method output_type
-	61,  // [61:106] is the sub-list for method input_type
-	61,  // [61:61] is the sub-list for extension type_name
-	61,  // [61:61] is the sub-list for extension extendee
-	0,   // [0:61] is the sub-list for field type_name
+	73,  // 47: parley.v1.ListAlertsResponse.alerts:type_name -> parley.v1.Alert
+	119, // 48: parley.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	119, // 49: parley.v1.Alert.confirmed_at:type_name -> google.protobuf.Timestamp
+	3,   // 50: parley.v1.ConfirmAlertsRequest.once:type_name -> parley.v1.Once
+	3,   // 51: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
+	118, // 52: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
+	82,  // 53: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
+	119, // 54: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
+	4,   // 55: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
+	119, // 56: parley.v1.CreateInvitationResponse.expires:type_name -> google.protobuf.Timestamp
+	93,  // 57: parley.v1.ListInvitationsResponse.invitations:type_name -> parley.v1.Invitation
+	119, // 58: parley.v1.Invitation.expires:type_name -> google.protobuf.Timestamp
+	3,   // 59: parley.v1.RevokeInvitationRequest.once:type_name -> parley.v1.Once
+	98,  // 60: parley.v1.ListAccountsResponse.accounts:type_name -> parley.v1.Account
+	119, // 61: parley.v1.Account.reset_expires:type_name -> google.protobuf.Timestamp
+	3,   // 62: parley.v1.SetDisabledRequest.once:type_name -> parley.v1.Once
+	119, // 63: parley.v1.CreateResetLinkResponse.expires:type_name -> google.protobuf.Timestamp
+	3,   // 64: parley.v1.ResetPasswordRequest.once:type_name -> parley.v1.Once
+	5,   // 65: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
+	7,   // 66: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
+	9,   // 67: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
+	11,  // 68: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
+	13,  // 69: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
+	15,  // 70: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
+	17,  // 71: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
+	20,  // 72: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
+	22,  // 73: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
+	24,  // 74: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
+	27,  // 75: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
+	29,  // 76: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
+	31,  // 77: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
+	33,  // 78: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
+	42,  // 79: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
+	45,  // 80: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
+	47,  // 81: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
+	49,  // 82: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
+	51,  // 83: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
+	54,  // 84: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
+	56,  // 85: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
+	87,  // 86: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
+	58,  // 87: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
+	76,  // 88: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
+	61,  // 89: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
+	65,  // 90: parley.v1.ChatService.GetReport:input_type -> parley.v1.GetReportRequest
+	67,  // 91: parley.v1.ChatService.PreviewReport:input_type -> parley.v1.PreviewReportRequest
+	69,  // 92: parley.v1.ChatService.ListUrgent:input_type -> parley.v1.ListUrgentRequest
+	71,  // 93: parley.v1.ChatService.ListAlerts:input_type -> parley.v1.ListAlertsRequest
+	74,  // 94: parley.v1.ChatService.ConfirmAlerts:input_type -> parley.v1.ConfirmAlertsRequest
+	78,  // 95: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
+	80,  // 96: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
+	85,  // 97: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
+	83,  // 98: parley.v1.ChatService.ConfirmByLink:input_type -> parley.v1.ConfirmByLinkRequest
+	89,  // 99: parley.v1.ChatService.CreateInvitation:input_type -> parley.v1.CreateInvitationRequest
+	91,  // 100: parley.v1.ChatService.ListInvitations:input_type -> parley.v1.ListInvitationsRequest
+	94,  // 101: parley.v1.ChatService.RevokeInvitation:input_type -> parley.v1.RevokeInvitationRequest
+	96,  // 102: parley.v1.ChatService.ListAccounts:input_type -> parley.v1.ListAccountsRequest
+	99,  // 103: parley.v1.ChatService.SetDisabled:input_type -> parley.v1.SetDisabledRequest
+	101, // 104: parley.v1.ChatService.EnableBrowserPush:input_type -> parley.v1.EnableBrowserPushRequest
+	103, // 105: parley.v1.ChatService.CreateResetLink:input_type -> parley.v1.CreateResetLinkRequest
+	105, // 106: parley.v1.ChatService.ResetPassword:input_type -> parley.v1.ResetPasswordRequest
+	107, // 107: parley.v1.ChatService.BeginSSOLogin:input_type -> parley.v1.BeginSSOLoginRequest
+	109, // 108: parley.v1.ChatService.FinishSSOLogin:input_type -> parley.v1.FinishSSOLoginRequest
+	111, // 109: parley.v1.ChatService.SSOLogin:input_type -> parley.v1.SSOLoginRequest
+	113, // 110: parley.v1.ChatService.LinkSSOIdentity:input_type -> parley.v1.LinkSSOIdentityRequest
+	35,  // 111: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
+	6,   // 112: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
+	8,   // 113: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
+	10,  // 114: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
+	12,  // 115: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
+	14,  // 116: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
+	16,  // 117: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
+	18,  // 118: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
+	21,  // 119: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
+	23,  // 120: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
+	25,  // 121: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
+	28,  // 122: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
+	30,  // 123: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
+	32,  // 124: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
+	34,  // 125: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
+	43,  // 126: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
+	46,  // 127: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
+	48,  // 128: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
+	50,  // 129: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
+	52,  // 130: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
+	55,  // 131: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
+	57,  // 132: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
+	88,  // 133: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
+	60,  // 134: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
+	77,  // 135: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
+	62,  // 136: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
+	66,  // 137: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
+	68,  // 138: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
+	70,  // 139: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
+	72,  // 140: parley.v1.ChatService.ListAlerts:output_type -> parley.v1.ListAlertsResponse
+	75,  // 141: parley.v1.ChatService.ConfirmAlerts:output_type -> parley.v1.ConfirmAlertsResponse
+	79,  // 142: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
+	81,  // 143: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
+	86,  // 144: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
+	84,  // 145: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
+	90,  // 146: parley.v1.ChatService.CreateInvitation:output_type -> parley.v1.CreateInvitationResponse
+	92,  // 147: parley.v1.ChatService.ListInvitations:output_type -> parley.v1.ListInvitationsResponse
+	95,  // 148: parley.v1.ChatService.RevokeInvitation:output_type -> parley.v1.RevokeInvitationResponse
+	97,  // 149: parley.v1.ChatService.ListAccounts:output_type -> parley.v1.ListAccountsResponse
+	100, // 150: parley.v1.ChatService.SetDisabled:output_type -> parley.v1.SetDisabledResponse
+	102, // 151: parley.v1.ChatService.EnableBrowserPush:output_type -> parley.v1.EnableBrowserPushResponse
+	104, // 152: parley.v1.ChatService.CreateResetLink:output_type -> parley.v1.CreateResetLinkResponse
+	106, // 153: parley.v1.ChatService.ResetPassword:output_type -> parley.v1.ResetPasswordResponse
+	108, // 154: parley.v1.ChatService.BeginSSOLogin:output_type -> parley.v1.BeginSSOLoginResponse
+	110, // 155: parley.v1.ChatService.FinishSSOLogin:output_type -> parley.v1.FinishSSOLoginResponse
+	112, // 156: parley.v1.ChatService.SSOLogin:output_type -> parley.v1.SSOLoginResponse
+	114, // 157: parley.v1.ChatService.LinkSSOIdentity:output_type -> parley.v1.LinkSSOIdentityResponse
+	36,  // 158: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
+	112, // [112:159] is the sub-list for method output_type
+	65,  // [65:112] is the sub-list for method input_type
+	65,  // [65:65] is the sub-list for extension type_name
+	65,  // [65:65] is the sub-list for extension extendee
+	0,   // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_parley_v1_chat_proto_init() }
@@ -8188,15 +8695,15 @@ func file_parley_v1_chat_proto_init() {
 	}
 	file_parley_v1_chat_proto_msgTypes[41].OneofWrappers = []any{}
 	file_parley_v1_chat_proto_msgTypes[46].OneofWrappers = []any{}
-	file_parley_v1_chat_proto_msgTypes[70].OneofWrappers = []any{}
-	file_parley_v1_chat_proto_msgTypes[91].OneofWrappers = []any{}
+	file_parley_v1_chat_proto_msgTypes[75].OneofWrappers = []any{}
+	file_parley_v1_chat_proto_msgTypes[96].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_parley_v1_chat_proto_rawDesc), len(file_parley_v1_chat_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   111,
+			NumMessages:   116,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

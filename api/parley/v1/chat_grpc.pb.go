@@ -143,6 +143,8 @@ const (
 	ChatService_GetReport_FullMethodName         = "/parley.v1.ChatService/GetReport"
 	ChatService_PreviewReport_FullMethodName     = "/parley.v1.ChatService/PreviewReport"
 	ChatService_ListUrgent_FullMethodName        = "/parley.v1.ChatService/ListUrgent"
+	ChatService_ListAlerts_FullMethodName        = "/parley.v1.ChatService/ListAlerts"
+	ChatService_ConfirmAlerts_FullMethodName     = "/parley.v1.ChatService/ConfirmAlerts"
 	ChatService_SetProfile_FullMethodName        = "/parley.v1.ChatService/SetProfile"
 	ChatService_GetProfile_FullMethodName        = "/parley.v1.ChatService/GetProfile"
 	ChatService_TestDevice_FullMethodName        = "/parley.v1.ChatService/TestDevice"
@@ -272,6 +274,12 @@ type ChatServiceClient interface {
 	// ListUrgent returns the open urgent messages of others that are currently meant for a user, who has
 	// not muted them. The event "urgent" says when to ask again.
 	ListUrgent(ctx context.Context, in *ListUrgentRequest, opts ...grpc.CallOption) (*ListUrgentResponse, error)
+	// ListAlerts returns the alerts of all webhooks of a room. Its members may ask. The event "urgent"
+	// without a message_id says when to ask again.
+	ListAlerts(ctx context.Context, in *ListAlertsRequest, opts ...grpc.CallOption) (*ListAlertsResponse, error)
+	// ConfirmAlerts says that the caller takes care of some alerts, which then stop paging, or undoes that.
+	// It needs a login. It fails with the reason URGENT_MESSAGE_ENDED if nothing is left to change.
+	ConfirmAlerts(ctx context.Context, in *ConfirmAlertsRequest, opts ...grpc.CallOption) (*ConfirmAlertsResponse, error)
 	// SetProfile stores an item for all devices of a user, such as that a room is muted. A profile
 	// has up to 64 KiB. Errors: NO_SUCH_USER, BAD_TEXT, MAILBOX_FULL.
 	SetProfile(ctx context.Context, in *SetProfileRequest, opts ...grpc.CallOption) (*SetProfileResponse, error)
@@ -624,6 +632,26 @@ func (c *chatServiceClient) ListUrgent(ctx context.Context, in *ListUrgentReques
 	return out, nil
 }
 
+func (c *chatServiceClient) ListAlerts(ctx context.Context, in *ListAlertsRequest, opts ...grpc.CallOption) (*ListAlertsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListAlertsResponse)
+	err := c.cc.Invoke(ctx, ChatService_ListAlerts_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *chatServiceClient) ConfirmAlerts(ctx context.Context, in *ConfirmAlertsRequest, opts ...grpc.CallOption) (*ConfirmAlertsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ConfirmAlertsResponse)
+	err := c.cc.Invoke(ctx, ChatService_ConfirmAlerts_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *chatServiceClient) SetProfile(ctx context.Context, in *SetProfileRequest, opts ...grpc.CallOption) (*SetProfileResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SetProfileResponse)
@@ -904,6 +932,12 @@ type ChatServiceServer interface {
 	// ListUrgent returns the open urgent messages of others that are currently meant for a user, who has
 	// not muted them. The event "urgent" says when to ask again.
 	ListUrgent(context.Context, *ListUrgentRequest) (*ListUrgentResponse, error)
+	// ListAlerts returns the alerts of all webhooks of a room. Its members may ask. The event "urgent"
+	// without a message_id says when to ask again.
+	ListAlerts(context.Context, *ListAlertsRequest) (*ListAlertsResponse, error)
+	// ConfirmAlerts says that the caller takes care of some alerts, which then stop paging, or undoes that.
+	// It needs a login. It fails with the reason URGENT_MESSAGE_ENDED if nothing is left to change.
+	ConfirmAlerts(context.Context, *ConfirmAlertsRequest) (*ConfirmAlertsResponse, error)
 	// SetProfile stores an item for all devices of a user, such as that a room is muted. A profile
 	// has up to 64 KiB. Errors: NO_SUCH_USER, BAD_TEXT, MAILBOX_FULL.
 	SetProfile(context.Context, *SetProfileRequest) (*SetProfileResponse, error)
@@ -1050,6 +1084,12 @@ func (UnimplementedChatServiceServer) PreviewReport(context.Context, *PreviewRep
 }
 func (UnimplementedChatServiceServer) ListUrgent(context.Context, *ListUrgentRequest) (*ListUrgentResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListUrgent not implemented")
+}
+func (UnimplementedChatServiceServer) ListAlerts(context.Context, *ListAlertsRequest) (*ListAlertsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListAlerts not implemented")
+}
+func (UnimplementedChatServiceServer) ConfirmAlerts(context.Context, *ConfirmAlertsRequest) (*ConfirmAlertsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ConfirmAlerts not implemented")
 }
 func (UnimplementedChatServiceServer) SetProfile(context.Context, *SetProfileRequest) (*SetProfileResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetProfile not implemented")
@@ -1620,6 +1660,42 @@ func _ChatService_ListUrgent_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ChatService_ListAlerts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListAlertsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).ListAlerts(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_ListAlerts_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).ListAlerts(ctx, req.(*ListAlertsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ChatService_ConfirmAlerts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ConfirmAlertsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).ConfirmAlerts(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_ConfirmAlerts_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).ConfirmAlerts(ctx, req.(*ConfirmAlertsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ChatService_SetProfile_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(SetProfileRequest)
 	if err := dec(in); err != nil {
@@ -2040,6 +2116,14 @@ var ChatService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListUrgent",
 			Handler:    _ChatService_ListUrgent_Handler,
+		},
+		{
+			MethodName: "ListAlerts",
+			Handler:    _ChatService_ListAlerts_Handler,
+		},
+		{
+			MethodName: "ConfirmAlerts",
+			Handler:    _ChatService_ConfirmAlerts_Handler,
 		},
 		{
 			MethodName: "SetProfile",

@@ -26,9 +26,10 @@ type answer struct {
 	Text   string `json:"text,omitempty"`   // such as "404 Not Found" or "connection refused"; the service has no say in its words
 	Gone   bool   `json:"gone,omitempty"`   // a browser's subscription has ended
 
-	FromNtfy     bool   `json:"from_ntfy,omitempty"`    // the response is that of a real ntfy
-	Exempt       bool   `json:"exempt,omitempty"`       // the result of a jobExempt
-	Conversation string `json:"conversation,omitempty"` // as the notification has named it
+	FromNtfy     bool    `json:"from_ntfy,omitempty"`    // the response is that of a real ntfy
+	Exempt       bool    `json:"exempt,omitempty"`       // the result of a jobExempt
+	Conversation string  `json:"conversation,omitempty"` // as the notification has named it
+	Counted      counted `json:"counted,omitzero"`       // only for alerts
 
 	node      string // which node has made the request
 	exhausted bool   // a 429 in a long series; see throttle.observe

@@ -61,6 +61,10 @@ type attempt struct {
 	failing   bool  // the device was known to fail when the attempt was last due
 	resting   bool  // the device was resting then
 
+	// Only an attempt for alerts has these.
+	creator string // of their webhook
+	button  string // see buttonOf
+
 	// The attempt's goroutine sets these.
 	outcome outcome
 	answer  answer
@@ -74,7 +78,7 @@ func (a *attempt) deviceKey() deviceKey { return deviceKey{a.user, a.device} }
 // lastTurn is the turn of a withdrawal.
 const lastTurn = math.MaxInt64
 
-// isFirstUrgent reports whether the attempt is for an urgent message that the device has not got yet.
+// isFirstUrgent reports whether the attempt is for an urgent message or an alert that the device has not got yet.
 func (a *attempt) isFirstUrgent() bool { return a.id.reminder > 0 && a.turn == 0 }
 
 // backoff returns how long to wait after the attempt has failed. After a 429 the whole service pauses,
@@ -92,7 +96,8 @@ type notificationID struct {
 	device    parley.Device // with an empty label, since each user chooses their own
 	message   parley.MessageID
 	reminder  int
-	withdrawn int // for a withdrawal, the newest reminder that it withdraws; reminder is then 0
+	summary   string // for alerts, which need not be the same for two users
+	withdrawn int    // for a withdrawal, the newest reminder that it withdraws; reminder is then 0
 }
 
 // startDeliveries starts the attempts that are due, within the rate and concurrency limits of each
@@ -118,6 +123,10 @@ func (t *term) startDeliveries(ctx context.Context) {
 			a.outcome = sent
 			t.finishWithdrawal(a)
 		case alreadySent:
+			if a.alerts {
+				a.outcome = sent
+				t.finishStream(a)
+			}
 			t.noteReached(a)
 			t.remove(a.key)
 		case t.sending[a.id]:
@@ -143,7 +152,7 @@ func (t *term) startDeliveries(ctx context.Context) {
 
 // dropIfStale drops a delivery that cannot start, if it has waited too long or is no longer wanted.
 func (t *term) dropIfStale(a *attempt) {
-	if _, open := t.State.OpenUrgent(a.message); !open && a.record.Reminder > 0 {
+	if a.record.Reminder > 0 && !t.isPaging(a.key) {
 		t.remove(a.key)
 		return
 	}
@@ -213,7 +222,8 @@ func (t *term) dueAttempts() (due []*attempt) {
 			cmp.Compare(a.userCreated, b.userCreated),
 			cmp.Compare(a.record.failures, b.record.failures),
 			cmp.Compare(a.turn, b.turn),
-			cmp.Compare(b.id.reminder, a.id.reminder), // urgent messages first
+			t.urgencyOf(a).compare(t.urgencyOf(b)),
+			cmp.Compare(b.id.reminder, a.id.reminder),
 			cmp.Compare(a.message, b.message),
 		)
 	})
@@ -239,21 +249,36 @@ func (t *term) dueAttempts() (due []*attempt) {
 type precedence struct {
 	failing   bool
 	turn      int64
-	ordinary  bool
+	urgency   urgency
 	lastProbe time.Time // of its user; see throttle.probes
 }
 
 func (t *term) precedenceOf(a *attempt) precedence {
-	return precedence{a.failing, a.turn, a.id.reminder == 0, t.throttles.of(a.service).lastProbe(t.now, a.user)}
+	return precedence{a.failing, a.turn, t.urgencyOf(a), t.throttles.of(a.service).lastProbe(t.now, a.user)}
 }
 
 func (p precedence) compare(q precedence) int {
 	return cmp.Or(
 		falseFirst(p.failing, q.failing),
 		cmp.Compare(p.turn, q.turn),
-		falseFirst(p.ordinary, q.ordinary),
+		p.urgency.compare(q.urgency),
 		p.lastProbe.Compare(q.lastProbe),
 	)
+}
+
+// urgency puts people's urgent messages first, then alerts, for which the creators of webhooks take turns, and then
+// ordinary messages.
+type urgency struct {
+	ordinary, alerts bool
+	lastServed       time.Time
+}
+
+func (t *term) urgencyOf(a *attempt) urgency {
+	return urgency{a.id.reminder == 0, a.alerts, t.served[a.creator]}
+}
+
+func (u urgency) compare(v urgency) int {
+	return cmp.Or(falseFirst(u.ordinary, v.ordinary), falseFirst(u.alerts, v.alerts), u.lastServed.Compare(v.lastServed))
 }
 
 func falseFirst(a, b bool) int {
@@ -272,7 +297,14 @@ func (t *term) prepare(k key, n *record) *attempt {
 	if k.receipt {
 		return t.prepareWithdrawal(k, n)
 	}
+	if k.alerts {
+		return t.prepareStream(k, n)
+	}
 	sub, _ := t.subscriber(k, n)
+	return t.prepareFor(&sub, k, n)
+}
+
+func (t *term) prepareFor(sub *fsm.Subscriber, k key, n *record) *attempt {
 	i := slices.IndexFunc(sub.Devices, func(d fsm.Item) bool { return d.Key == k.device })
 	if i < 0 {
 		return nil
@@ -315,6 +347,9 @@ func (t *term) start(ctx context.Context, a *attempt, delay time.Duration) {
 	}
 	if a.resting {
 		t.riskedLogin[a.user] = stopwatch.Start()
+	}
+	if a.creator != "" {
+		t.served[a.creator] = t.now
 	}
 	t.running.Go(func() {
 		a.outcome = failed
@@ -373,6 +408,9 @@ func (t *term) collectResults() (devices []fsm.DeviceReport) {
 		}
 		if a.outcome != obsolete && !a.receipt {
 			t.count(a.outcome)
+		}
+		if a.alerts && !a.receipt {
+			t.finishStream(a)
 		}
 		if a.outcome == failed {
 			n.failures++

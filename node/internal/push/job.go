@@ -25,6 +25,7 @@ type job struct {
 	Message  parley.MessageID `json:"message,omitempty"`
 	Reminder int              `json:"reminder,omitempty"`
 	More     int              `json:"more,omitempty"`
+	Alerts   bool             `json:"alerts,omitempty"`
 }
 
 type jobKind string
@@ -45,7 +46,7 @@ func digestOf(device fsm.Item) string { return fmt.Sprintf("%x", sha256.Sum256([
 
 // key returns the key of the job's delivery.
 func (j job) key() key {
-	return key{user: j.User, mailbox: j.Mailbox, message: j.Message, device: j.Device}
+	return key{user: j.User, mailbox: j.Mailbox, message: j.Message, device: j.Device, alerts: j.Alerts}
 }
 
 // perform makes the request of a job from this node. The answer is zero if it is no longer wanted.
@@ -75,7 +76,7 @@ func (s *Sender) perform(ctx context.Context, j job) (answer, error) {
 		return answer{}, err
 	}
 	a := s.post(ctx, device, n)
-	a.Conversation = n.Conversation
+	a.Conversation, a.Counted = n.Conversation, n.counted
 	return a, nil
 }
 

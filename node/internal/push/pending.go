@@ -18,31 +18,52 @@ import (
 //	cooldown  a conversation has notified a user in the last minute   user, mailbox
 //	reminder  an urgent message has notified, and will do so again    mailbox, message
 //	receipt   a device shows an urgent message; see withdraw.go       all, and receipt
+//	stream    what a device was last told of a webhook's alerts       all, and stream
 type key struct {
 	user    string // the case-folded name
 	mailbox string // the conversation, as fsm.NotificationState names it
 	message parley.MessageID
 	device  string // the key of the device's item in the user's profile
 	receipt bool
+	stream  bool
+	alerts  bool // the record is for alerts, and message is the ID of their table
 }
 
-func (k key) isDelivery() bool { return k.device != "" && !k.receipt }
+func (k key) isDelivery() bool { return k.device != "" && !k.receipt && !k.stream }
 func (k key) isCooldown() bool { return k.message == 0 }
 func (k key) isReminder() bool { return k.user == "" }
 
 func (k key) String() string {
 	s := k.user + "\x00" + k.mailbox + "\x00" + k.message.String() + "\x00" + k.device
-	if k.receipt {
+	if k.alerts {
+		s = alertsPrefix + s
+	}
+	switch {
+	case k.receipt:
 		return receiptPrefix + s
+	case k.stream:
+		return streamPrefix + s
 	}
 	return s
 }
 
-// receiptPrefix marks the key of a receipt. No name begins with it.
-const receiptPrefix = "\x01"
+// streamKey returns the key of the stream that belongs to a delivery.
+func (k key) streamKey() key {
+	k.stream = true
+	return k
+}
+
+// These stand for the flags of a key. No name begins with them.
+const (
+	receiptPrefix = "\x01"
+	streamPrefix  = "\x02"
+	alertsPrefix  = "\x03"
+)
 
 func parseKey(s string) (k key) {
 	s, k.receipt = strings.CutPrefix(s, receiptPrefix)
+	s, k.stream = strings.CutPrefix(s, streamPrefix)
+	s, k.alerts = strings.CutPrefix(s, alertsPrefix)
 	k.user, s, _ = strings.Cut(s, "\x00")
 	k.mailbox, s, _ = strings.Cut(s, "\x00")
 	s, k.device, _ = strings.Cut(s, "\x00")
@@ -50,7 +71,7 @@ func parseKey(s string) (k key) {
 	return k
 }
 
-// record is a pending delivery, a cooldown, a reminder or a receipt. Its exported fields are replicated as
+// record is a pending delivery, a cooldown, a reminder, a receipt or a stream. Its exported fields are replicated as
 // JSON, so that the next leader can continue where this one stops.
 type record struct {
 	// Time is when a delivery was queued or a cooldown began, in Unix milliseconds of the cluster's time.
@@ -58,7 +79,7 @@ type record struct {
 	// age measures the time since then.
 	age stopwatch.Stopwatch
 	// Reminder numbers the notifications of an urgent message, from 1 in its first minute.
-	// It is 0 for other messages.
+	// It is 0 for other messages. For alerts, see queueStream.
 	Reminder int `json:"round,omitempty"`
 	// More counts the earlier unread messages, which a notification sums up as "(and 3 more)".
 	More int `json:"more,omitempty"`
@@ -74,6 +95,15 @@ type record struct {
 	Shown        []int  `json:"shown,omitempty"`        // the reminders that the device has got, oldest first
 	Conversation string `json:"conversation,omitempty"` // as the notifications have named it
 	Outcome      string `json:"outcome,omitempty"`      // how the message has ended; "" while it is open
+
+	// Only a stream has these. The receipt of a stream has Counted, too.
+	Counted counted       `json:"counted,omitzero"`
+	SentAt  time.Duration `json:"sent_at,omitempty"` // on the alert clock
+	Button  string        `json:"button,omitempty"`  // see buttonOf
+
+	// Only a delivery for alerts has these: whether it is more than a reminder, and of which alert.
+	isNews bool
+	newsOf fsm.AlertID
 
 	// Only a delivery or a receipt has these. A new leader starts without them.
 	next      *attempt // the prepared next attempt, or nil
@@ -97,9 +127,12 @@ func (t *term) restart(n *record) *record {
 // current step.
 type pending struct {
 	records  map[key]*record
-	perUser  map[string]int // the number of records of each user, without receipts
+	perUser  map[string]int // the number of records of each user, without receipts and those for alerts
 	receipts int            // the number of receipts
 	changed  map[key]bool   // the records that were put or removed since the last save
+
+	alertsPerUser map[string]int // the number of streams and their deliveries of each user
+	alertRecords  int            // their total
 }
 
 func newPending() pending {
@@ -107,6 +140,8 @@ func newPending() pending {
 		records: make(map[key]*record),
 		perUser: make(map[string]int),
 		changed: make(map[key]bool),
+
+		alertsPerUser: make(map[string]int),
 	}
 }
 
@@ -144,9 +179,14 @@ func (p *pending) addToCount(k key, n int) {
 		p.receipts += n
 		return
 	}
-	p.perUser[k.user] += n
-	if p.perUser[k.user] == 0 {
-		delete(p.perUser, k.user)
+	perUser := p.perUser
+	if k.alerts {
+		perUser = p.alertsPerUser
+		p.alertRecords += n
+	}
+	perUser[k.user] += n
+	if perUser[k.user] == 0 {
+		delete(perUser, k.user)
 	}
 }
 
@@ -161,7 +201,7 @@ const (
 
 // withinQuota reports whether another notification may be queued for a user.
 func (p *pending) withinQuota(user string, urgent bool) bool {
-	records, quota := len(p.records)-p.receipts, userQuota
+	records, quota := len(p.records)-p.receipts-p.alertRecords, userQuota
 	if records >= maxRecords {
 		quota = reducedUserQuota
 	}
@@ -171,10 +211,19 @@ func (p *pending) withinQuota(user string, urgent bool) bool {
 	return records < maxRecords/2 || p.perUser[user] < quota
 }
 
+// userAlertQuota is how many records for alerts each user may have, once there are half of maxRecords of them. They
+// have a quota of their own, so that chat cannot stop an alert, nor alerts a person's urgent message.
+const userAlertQuota = 100
+
+func (p *pending) withinAlertQuota(user string) bool {
+	return p.alertRecords < maxRecords/2 || p.alertsPerUser[user] < userAlertQuota
+}
+
 // These limit the size of one command, because chat messages wait behind it in the log.
 const (
-	recordsPerCommand = 2048
-	devicesPerCommand = 64
+	recordsPerCommand  = 2048
+	devicesPerCommand  = 64
+	verdictsPerCommand = 16
 )
 
 // save replicates the changes of a step, if there are any. That may take several commands, and the

@@ -9,13 +9,13 @@ import (
 	"net/url"
 	"strings"
 	"time"
-	"unicode"
 
 	webpush "github.com/SherClockHolmes/webpush-go"
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/markup"
+	"github.com/parley-chat/parley/internal/strutil"
 )
 
 // Notification is the JSON payload of a Web Push message, which the web client displays.
@@ -28,6 +28,11 @@ type Notification struct {
 	Renotify     bool             `json:"renotify,omitempty"` // sound again, even if a notification with this tag is still shown
 	Silent       bool             `json:"silent,omitempty"`
 	Reset        bool             `json:"reset,omitempty"` // it announces a password reset, so it must outlast the login
+
+	// Alerts says that it is about the alerts of a webhook, so that Tag is not the ID of a message.
+	Alerts    bool                  `json:"alerts,omitempty"`
+	Selection parley.AlertSelection `json:"selection,omitempty"` // for its Confirm button
+	counted   counted
 
 	// These are for ntfy only.
 	reminder      int    // see record.Reminder
@@ -71,6 +76,7 @@ func newClient(transport http.RoundTripper) *http.Client {
 func (s *Sender) deliver(ctx context.Context, a *attempt) outcome {
 	j := s.newJob(jobNotify, a.user, a.item)
 	j.Mailbox, j.Message, j.Reminder, j.More = a.mailbox, a.message, a.id.reminder, a.record.More
+	j.Alerts = a.alerts
 	if a.receipt {
 		j.Kind, j.Reminder = jobWithdraw, a.id.withdrawn
 	}
@@ -121,6 +127,9 @@ func (s *Sender) post(ctx context.Context, d parley.Device, n *Notification) ans
 // compose builds the notification for a message, or returns nil if it is no longer wanted. The
 // delivery may have waited for minutes, so the subscription, the account and the message are checked again.
 func (s *Sender) compose(j job, d parley.Device) (*Notification, error) {
+	if j.Alerts {
+		return s.composeAlerts(j, d), nil
+	}
 	delivery := &record{Reminder: j.Reminder, More: j.More}
 	sub, subscribed := s.subscriber(j.key(), delivery)
 	policy := s.State.Policy()
@@ -137,7 +146,7 @@ func (s *Sender) compose(j job, d parley.Device) (*Notification, error) {
 	}
 	n := describe(&sub, m, delivery, policy.PushText)
 	if n.Urgent && d.Service() == parley.ServiceNtfy {
-		n.confirmSecret = s.State.ConfirmSecret(j.User, j.Device, j.Message)
+		n.confirmSecret = s.State.ConfirmSecret(j.User, j.Device, j.Message, fsm.AlertView{})
 	}
 	return n, err
 }
@@ -179,10 +188,7 @@ func describe(sub *fsm.Subscriber, m *parley.Message, n *record, withText bool) 
 // oneLine collapses white space and control characters to single spaces, and truncates the text to
 // limit characters.
 func oneLine(text string, limit int) string {
-	words := strings.FieldsFunc(text, func(r rune) bool {
-		return unicode.In(r, unicode.White_Space, unicode.Cc, unicode.Bidi_Control)
-	})
-	line := []rune(strings.Join(words, " "))
+	line := []rune(strutil.OneLine(text))
 	if len(line) > limit {
 		line = append(line[:limit-1], '…')
 	}
@@ -227,6 +233,9 @@ func (s *Sender) linkTo(n *Notification) string {
 	conversation := url.QueryEscape(name)
 	if !isRoom {
 		conversation = "@" + conversation
+	}
+	if n.Alerts {
+		return s.WebURL + "/#" + conversation + "/alerts"
 	}
 	return s.WebURL + "/#" + conversation + "/" + n.Tag.String()
 }

@@ -4,13 +4,14 @@
 //
 // Once a second, it takes a step:
 //
-//  1. It replicates whom urgent messages have reached, and which of them escalate or end (urgent.go).
+//  1. It replicates whom urgent messages have reached, and which of them escalate or end (urgent.go). It does
+//     the same for alerts (alerts.go).
 //  2. It finds the messages beyond a high-water mark that should notify, and their subscribers (plan.go).
 //  3. It replicates the pending deliveries, and then the new high-water mark (pending.go).
 //  4. It starts the deliveries that are due (deliver.go, post.go).
 //
-// Urgent messages do not wait for that. When one has changed, or a push service has answered for one, it
-// takes an early step, which does only what concerns them.
+// Urgent messages and alerts do not wait for that. When one has changed, or a push service has answered for
+// one, it takes an early step, which does only what concerns them.
 //
 // It also notifies the devices of a user before a password reset removes them (reset.go).
 //
@@ -117,6 +118,12 @@ type term struct {
 	arrivals    []arrival                      // the messages that are in their grace period, oldest first
 	graceOver   parley.MessageID               // the grace period of all messages up to this one has passed
 
+	tables         map[parley.MessageID]*pagingTable // the webhooks whose alerts page
+	served         map[string]time.Time              // by the creator of a webhook: when an attempt for its alerts has last started
+	alertClock     stopwatch.Stopwatch               // its elapsed time is the true reading of the fsm.AlertClock
+	alertClockRuns bool
+	alertTime      time.Duration // that reading in the current step
+
 	reached      []fsm.Reached  // what push services have accepted of urgent messages, and is not replicated yet
 	answered     chan struct{}  // signals an early step, because reached or results has something new
 	startedEarly map[string]int // the attempts of early steps since the last regular one, by push service
@@ -144,6 +151,8 @@ func (s *Sender) Run(ctx context.Context, store func(fsm.NotificationProgress) e
 		off:          !s.State.NotificationState().On,
 		pending:      loadPending(s.State.PendingDeliveries(), s.Now()),
 		pages:        make(map[parley.MessageID]*openPage),
+		tables:       make(map[parley.MessageID]*pagingTable),
+		served:       make(map[string]time.Time),
 		rests:        make(map[deviceKey]rest),
 		riskedLogin:  make(map[string]stopwatch.Stopwatch),
 		inFlight:     make(map[string]int),
@@ -176,6 +185,9 @@ func (t *term) step(ctx context.Context) error {
 	if err := t.advanceUrgent(); err != nil {
 		return err
 	}
+	if err := t.advanceAlerts(); err != nil {
+		return err
+	}
 	a := t.State.NotificationState()
 	t.off = !a.On
 	if a.Key == "" && t.State.Policy().PushHosts != "" {
@@ -190,6 +202,7 @@ func (t *term) step(ctx context.Context) error {
 	}
 	t.queueWithdrawals()
 	t.queueReminders(a.Urgent)
+	t.queueStreams()
 	upTo, err := t.queueOrdinary(a)
 	if err != nil {
 		return err

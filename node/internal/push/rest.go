@@ -34,11 +34,11 @@ func (t *term) isResting(d fsm.Device) bool {
 }
 
 // mayInterruptRest reports whether an attempt may start although its device rests. The refusal may have been
-// a proxy's mistake, so each urgent message that the device lacks gets one attempt. A user gets one of
-// those a minute, which is the rate at which ntfy forgives failed logins.
+// a proxy's mistake, so each urgent message that the device lacks gets one attempt, and so does each new
+// alert or reminder of one. A user gets one of those a minute, which is the rate at which ntfy forgives failed logins.
 func (t *term) mayInterruptRest(a *attempt) bool {
-	page := t.pages[a.message]
-	return a.isFirstUrgent() && page != nil && !page.refusedAtRest[a.deviceKey()] &&
+	page := t.trialsOf(a)
+	return (a.isFirstUrgent() || a.alerts) && page != nil && !page.refusedAtRest[a.deviceKey()] &&
 		t.riskedLogin[a.user].Elapsed() >= notifyInterval
 }
 
@@ -47,12 +47,15 @@ func (t *term) updateRest(a *attempt) {
 	if a.resting && a.answer.accepted() {
 		delete(t.riskedLogin, a.user) // no login has failed, so the user's other devices need not wait
 	}
+	if page := t.trialsOf(a); page != nil && a.answer.accepted() {
+		delete(page.refusedAtRest, a.deviceKey())
+	}
 	if !a.answer.needsRest() {
 		return
 	}
 	// While the cluster's time stands still, isResting cannot tell the new rest from the last one.
 	delete(t.rests, a.deviceKey())
-	if page := t.pages[a.message]; page != nil {
+	if page := t.trialsOf(a); page != nil {
 		t.riskedLogin[a.user] = stopwatch.Start()
 		if a.resting {
 			page.refusedAtRest[a.deviceKey()] = true

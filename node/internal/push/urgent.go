@@ -27,7 +27,7 @@ func (t *term) awaitStep(ctx context.Context, steps <-chan time.Time) bool {
 	case <-t.State.UrgentChanged():
 	case <-t.answered:
 	}
-	rest := time.Duration(len(t.records)+t.State.OpenUrgentCount()) * restPerItem
+	rest := time.Duration(len(t.records)+len(t.tables)+t.State.OpenUrgentCount()) * restPerItem
 	select {
 	case <-steps:
 		t.early = false
@@ -42,11 +42,39 @@ func (t *term) awaitStep(ctx context.Context, steps <-chan time.Time) bool {
 // openPage is what only the leader knows about an open urgent message.
 type openPage struct {
 	age       stopwatch.Stopwatch
-	overdue   *stopwatch.Stopwatch // since its escalation was first due; nil before that
-	inherited bool                 // an earlier leader has had its first minute
+	inherited bool // an earlier leader has had its first minute
+	trials
+}
 
-	tried         map[deviceKey]bool // the devices that have had an attempt, or may not have one
-	refusedAtRest map[deviceKey]bool // those that were refused again when it interrupted their rest
+// trials has the attempts at failing devices, for an urgent message or the alerts of a webhook.
+type trials struct {
+	overdue       *stopwatch.Stopwatch // since an escalation was first due; nil before that
+	tried         map[deviceKey]bool   // the devices that have had an attempt, or may not have one
+	refusedAtRest map[deviceKey]bool   // those that were refused again when their rest was interrupted
+}
+
+func newTrials() trials {
+	return trials{tried: make(map[deviceKey]bool), refusedAtRest: make(map[deviceKey]bool)}
+}
+
+// trialsOf returns the trials to which an attempt belongs, or nil if it is not for anything that pages.
+func (t *term) trialsOf(a *attempt) *trials {
+	if page := t.pages[a.message]; page != nil {
+		return &page.trials
+	}
+	if table := t.tables[a.message]; table != nil && !a.receipt {
+		return &table.trials
+	}
+	return nil
+}
+
+// isPaging reports whether the urgent message of a record is open, or its stream still has alerts.
+func (t *term) isPaging(k key) bool {
+	if k.alerts {
+		return t.streamOf(k) != nil
+	}
+	_, open := t.State.OpenUrgent(k.message)
+	return open
 }
 
 // ageOf returns how long an urgent message has been open. The number of its last reminder is replicated,
@@ -65,10 +93,9 @@ func (t *term) ageOf(u fsm.Urgent) time.Duration {
 		}
 		estimate := time.UnixMilli(t.stamp).Sub(u.Time)
 		t.pages[u.ID] = &openPage{
-			age:           stopwatch.Resume(estimate, committed, atMost),
-			inherited:     committed > 0,
-			tried:         make(map[deviceKey]bool),
-			refusedAtRest: make(map[deviceKey]bool),
+			age:       stopwatch.Resume(estimate, committed, atMost),
+			inherited: committed > 0,
+			trials:    newTrials(),
 		}
 	}
 	return t.pages[u.ID].age.Elapsed()
@@ -81,16 +108,18 @@ const maxEscalationWait = 20 * time.Second
 // device may have failed during an outage that is long over, which is no reason to wake the whole room.
 func (t *term) awaitsAttempt(id parley.MessageID) bool {
 	page := t.pages[id]
-	if page.inherited { // if each leader waited anew, frequent elections would prevent the escalation
-		return false
-	}
+	// If each leader waited anew, frequent elections would prevent the escalation.
+	return !page.inherited && t.awaitsAttemptAt(t.State.Recipients(id), &page.trials)
+}
+
+func (t *term) awaitsAttemptAt(recipients []fsm.Subscriber, page *trials) bool {
 	if page.overdue == nil {
 		page.overdue = new(stopwatch.Start())
 	}
 	if page.overdue.Elapsed() >= maxEscalationWait {
 		return false
 	}
-	for _, sub := range t.State.Recipients(id) {
+	for _, sub := range recipients {
 		for _, item := range sub.Devices {
 			d, _ := t.State.Device(sub.User, item.Key)
 			if !sub.Notified && !d.FailingSince.IsZero() && !page.tried[deviceKey{sub.User, item.Key}] {
@@ -103,18 +132,19 @@ func (t *term) awaitsAttempt(id parley.MessageID) bool {
 
 // noteTried records that an escalation need not wait for the device of an attempt any more.
 func (t *term) noteTried(a *attempt) {
-	if page := t.pages[a.message]; page != nil {
+	if page := t.trialsOf(a); page != nil {
 		page.tried[a.deviceKey()] = true
 	}
 }
 
-// noteReached records that a push service has accepted a notification, if that is for an urgent message.
+// noteReached records that a push service has accepted a notification, if that pages.
 func (t *term) noteReached(a *attempt) {
 	if a.id.reminder == 0 {
 		return
 	}
 	t.reached = append(t.reached, fsm.Reached{
 		Message:     a.message,
+		View:        a.answer.Counted.View,
 		User:        a.user,
 		Incarnation: a.userCreated,
 		Sent:        true,

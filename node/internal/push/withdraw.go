@@ -15,6 +15,9 @@ import (
 // message is open, and must not keep new notifications out. Beyond it, notifications are not withdrawn.
 const maxReceipts = 25_000
 
+// maxShown is how many notifications a receipt lists. The reminders of an alert never end, so older ones stay.
+const maxShown = 2 * lastReminder
+
 // receiptKey returns the key of the receipt that belongs to a delivery.
 func (k key) receiptKey() key {
 	k.receipt = true
@@ -32,7 +35,8 @@ func (t *term) addReceipt(a *attempt) {
 		receipt = &record{Conversation: a.answer.Conversation}
 	}
 	t.restart(receipt)
-	receipt.Shown = append(receipt.Shown, a.id.reminder)
+	receipt.Shown = append(lastN(receipt.Shown, maxShown-1), a.id.reminder)
+	receipt.Counted = a.answer.Counted
 	receipt.next = nil
 	t.put(k, receipt)
 }
@@ -40,13 +44,10 @@ func (t *term) addReceipt(a *attempt) {
 // queueWithdrawals makes the receipts of urgent messages that have ended due, or drops them.
 func (t *term) queueWithdrawals() {
 	for k, receipt := range t.records {
-		if !k.receipt || receipt.Outcome != "" {
+		if !k.receipt || receipt.Outcome != "" || t.isPaging(k) {
 			continue
 		}
-		if _, open := t.State.OpenUrgent(k.message); open {
-			continue
-		}
-		receipt.Outcome = t.describeOutcome(k.message)
+		receipt.Outcome = t.describeOutcome(k, receipt)
 		t.restart(receipt)
 		if receipt.Outcome == "" {
 			t.remove(k)
@@ -56,14 +57,35 @@ func (t *term) queueWithdrawals() {
 	}
 }
 
-// describeOutcome returns the text that replaces the notifications of an urgent message that has
-// ended. It returns "" if they stay, because nobody has attended to the message.
-func (s *Sender) describeOutcome(id parley.MessageID) string {
-	switch outcome := s.State.UrgentOutcome(id); outcome.State {
+// describeOutcome returns the text that replaces the notifications of an urgent message or a stream that
+// has ended. It returns "" if they stay, because nobody has attended to the message.
+func (s *Sender) describeOutcome(k key, receipt *record) string {
+	outcome := s.State.UrgentOutcome(k.message)
+	if k.alerts {
+		outcome = s.State.AlertOutcome(k.message, receipt.Counted.Newest)
+	}
+	switch outcome.State {
+	case parley.UrgentOpen:
+		return "No longer meant for you"
 	case parley.UrgentConfirmed, parley.UrgentCanceled, parley.UrgentResolved:
 		return outcome.String()
 	}
 	return ""
+}
+
+// reopenReceipt stops the withdrawals of a stream that is about to notify again, because in a browser they would
+// replace the new notification. It returns false while one is in flight.
+func (t *term) reopenReceipt(delivery key) bool {
+	receipt := t.records[delivery.receiptKey()]
+	if receipt == nil || receipt.Outcome == "" {
+		return true
+	}
+	if receipt.started {
+		return false
+	}
+	receipt.Outcome, receipt.next = "", nil
+	t.put(delivery.receiptKey(), receipt)
+	return true
 }
 
 // prepareWithdrawal returns the next attempt for a receipt, or nil if its device cannot withdraw a
@@ -90,7 +112,7 @@ func (t *term) prepareWithdrawal(k key, receipt *record) *attempt {
 // browser, or nil if its receipt is gone.
 func (s *Sender) composeWithdrawal(j job) *Notification {
 	var receipt record
-	if json.Unmarshal([]byte(s.State.PendingDelivery(j.key().receiptKey().String())), &receipt) != nil {
+	if json.Unmarshal([]byte(s.State.PendingDelivery(j.key().receiptKey().String())), &receipt) != nil || receipt.Outcome == "" {
 		return nil
 	}
 	return &Notification{
@@ -98,6 +120,7 @@ func (s *Sender) composeWithdrawal(j job) *Notification {
 		Title:        receipt.Outcome,
 		Body:         "The urgent message needs you no more",
 		Conversation: receipt.Conversation,
+		Alerts:       j.Alerts,
 		Silent:       true,
 		reminder:     j.Reminder,
 		withdraws:    true,
