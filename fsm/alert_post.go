@@ -251,7 +251,7 @@ func (st *state) recordAlert(p *alertPost, posted parley.Alert) *alert {
 	if posted.State == parley.AlertStateUrgent {
 		a.Urgent = true
 		a.setNamed(st.namedByAlert(p.table, posted), p.pos)
-		st.rooms[p.table.Room].noteNamed(a)
+		p.table.noteNamed(a)
 		// A sender without a start may never post again, and this may be a new outage after a lost end.
 		if a.isConfirmed() && (a.StartsAt == 0 || a.Confirmation.LapsesAt <= st.alertTime()) {
 			a.Confirmation.Disputed = true

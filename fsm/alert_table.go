@@ -27,6 +27,7 @@ type alertTable struct {
 
 	// These are derived, and not stored.
 	paging   map[*alert]bool
+	named    map[string]bool          // see noteNamed
 	routes   atomic.Pointer[[]*route] // caches pagingRoutes, for which queries hold only the read lock
 	due      time.Duration            // no series is due earlier
 	revision uint64                   // see [FSM.PagingTables]
@@ -104,6 +105,7 @@ func (x *alertIndex) addTable(header tableHeader) *alertTable {
 		series:      make(map[uint64]*series),
 		reached:     make(map[string]alertReach),
 		paging:      make(map[*alert]bool),
+		named:       make(map[string]bool),
 		due:         never,
 	}
 	x.tables[t.ID] = t
@@ -251,27 +253,20 @@ func (st *state) finishAlerts() {
 
 // invitedByAlerts returns the users who are only invited to a room, and whom any of its alerts has named.
 func (st *state) invitedByAlerts(room string) (users []string) {
-	r := st.rooms[room]
-	if r == nil {
-		return nil
-	}
-	for user := range r.namedByAlerts {
-		if r.members[user].role == parley.RoomInvited {
-			users = append(users, user)
-		} else {
-			delete(r.namedByAlerts, user)
+	for _, t := range st.alerts.byRoom[room] {
+		maps.DeleteFunc(t.named, func(user string, _ bool) bool { return st.rooms[room].members[user].role != parley.RoomInvited })
+		users = slices.AppendSeq(users, maps.Keys(t.named))
+		if len(t.series) == 0 {
+			clear(t.named)
 		}
 	}
 	return users
 }
 
 // noteNamed remembers whom an alert names, so that even invited users get the events of the room's alerts.
-func (r *room) noteNamed(a *alert) {
+func (t *alertTable) noteNamed(a *alert) {
 	for user := range strings.FieldsSeq(a.Named) {
-		if r.namedByAlerts == nil {
-			r.namedByAlerts = make(map[string]bool)
-		}
-		r.namedByAlerts[user] = true
+		t.named[user] = true
 	}
 }
 
@@ -300,7 +295,7 @@ func (c *contents) alertSeriesRecord(key, payload string) bool {
 	for _, a := range s.Outages {
 		a.series = s
 		x.indexMessages(a)
-		c.rooms[t.Room].noteNamed(a)
+		t.noteNamed(a)
 		if a.Paging {
 			t.paging[a] = true
 		}

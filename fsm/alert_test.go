@@ -10,25 +10,6 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 )
 
-// alertPostTo returns the message that the gateway makes of a post of Alertmanager.
-func alertPostTo(room, group, text string, alerts []parley.Alert) parley.Send {
-	values := map[string]string{
-		parley.AttrKind:   parley.KindNotice,
-		parley.AttrKey:    group,
-		parley.AttrAlert:  parley.AlertResolved,
-		parley.AttrAlerts: parley.FormatAlerts(alerts),
-	}
-	for _, a := range alerts {
-		if a.State != parley.AlertStateResolved {
-			values[parley.AttrAlert] = parley.AlertFiring
-		}
-		if a.State == parley.AlertStateUrgent {
-			values[parley.AttrUrgent] = "true"
-		}
-	}
-	return parley.Send{To: room, Body: text, Attributes: parley.MakeAttributes(values)}
-}
-
 // monitoring is the room #ops of ann and bob, with ann's urgent webhooks a and b.
 type monitoring struct {
 	*script
@@ -59,13 +40,9 @@ func (m *monitoring) must(line string) string {
 	return answer
 }
 
-// wait lets time pass, and applies an entry, by which the state learns of it.
-func (m *monitoring) wait(duration string) {
-	m.line("time " + duration)
-	m.must("as ann 1.0 1.0 mark ann #ops 0")
-}
+func (m *monitoring) wait(duration string) { m.must("pass " + duration) }
 
-// post posts alerts in the format of parley.AttrAlerts.
+// post posts alerts as alertPostTo reads them.
 func (m *monitoring) post(group, alerts, text string) string {
 	m.t.Helper()
 	return m.must(fmt.Sprintf("as #ops 3.0 %s alerts #ops %s %s %s", m.webhook, group, strings.ReplaceAll(alerts, " ", "+"), text))
@@ -93,12 +70,19 @@ func (m *monitoring) confirm(i int) {
 	m.must(fmt.Sprintf("as bob 2.0 2.0 say confirm %d.0 bob #ops", m.messages()[i].ID.Index()))
 }
 
+func (m *monitoring) stateOf(id parley.MessageID) parley.UrgentState {
+	for _, report := range m.f.getReport(parley.GetReport{By: "ann", Conversation: "#ops", ID: id}).Reports {
+		return report.State
+	}
+	return ""
+}
+
 func (m *monitoring) isOpen(id parley.MessageID) bool {
-	return m.f.st.isOpen(&alertMessage{id: id, Paged: make([]trackedAlert, 1)})
+	return id != 0 && m.stateOf(id) == parley.UrgentOpen
 }
 
 // shows checks the messages of the room. Each is its text, followed by "red" if it is shown as firing,
-// and by "open" or "ended" if it is urgent.
+// and by "open" if one of its alerts pages, or else by "ended" if it is urgent.
 func (m *monitoring) shows(want ...string) {
 	m.t.Helper()
 	var got []string
@@ -111,9 +95,6 @@ func (m *monitoring) shows(want ...string) {
 			text += ", open"
 		} else if message.Attributes.Urgent() {
 			text += ", ended"
-		}
-		if message.Attributes.Get(parley.AttrAlerts) != "" {
-			m.t.Errorf("the list of alerts is stored: %q", message.Attributes)
 		}
 		got = append(got, text)
 	}
@@ -130,20 +111,19 @@ var alertCases = map[string]func(m *monitoring){
 		m.shows("still down, red, open")
 		m.post("g", "a,r,10,20", "up")
 		m.shows("up, ended")
-		if got := m.f.st.urgentMessage(m.messages()[0].ID).Outcome.State; got != parley.UrgentResolved {
+		if got := m.stateOf(m.messages()[0].ID); got != parley.UrgentResolved {
 			m.t.Errorf("the outcome is %v", got)
 		}
 		m.post("g", "a,u,30,0", "down again")
 		m.shows("up, ended", "down again, red, open")
 	},
-	"a repeat pages again if nobody has confirmed": func(m *monitoring) {
+	"an alert goes on paging if nobody has confirmed": func(m *monitoring) {
 		m.post("g", "a,u,10,0", "down")
 		m.wait("31m")
-		m.line("lead")
 		m.post("g", "a,u,10,0", "down")
-		m.shows("continued: down, ended", "down, red, open")
+		m.shows("down, red, open")
 	},
-	"a confirmed outage never pages again, not even after a false end": func(m *monitoring) {
+	"a confirmed outage does not page again, not even after a false end": func(m *monitoring) {
 		m.post("g", "a,u,10,0", "down")
 		m.confirm(0)
 		m.wait("31m")
@@ -155,11 +135,11 @@ var alertCases = map[string]func(m *monitoring){
 		m.post("g", "a,u,30,0", "another outage")
 		m.shows("up, ended", "continued: down", "another outage, red, open")
 	},
-	"a cancellation is no confirmation": func(m *monitoring) {
+	"an alert cannot be canceled": func(m *monitoring) {
 		m.post("g", "a,u,10,0", "down")
-		m.must(fmt.Sprintf("as ann 1.0 1.0 say cancel %d.0 ann #ops", m.messages()[0].ID.Index()))
+		m.want(fmt.Sprintf("as ann 1.0 1.0 say cancel %d.0 ann #ops", m.messages()[0].ID.Index()), "cannot be canceled")
 		m.post("g", "a,u,10,0", "down")
-		m.shows("continued: down, ended", "down, red, open")
+		m.shows("down, red, open")
 	},
 	"the webhook of a disabled creator pages and resolves": func(m *monitoring) {
 		m.post("ga", "a,u,10,0", "a")
@@ -208,12 +188,12 @@ var alertCases = map[string]func(m *monitoring){
 		m.post("g", "a,r,11,20 b,f,10,0 c,f,12,0", "warnings")
 		m.shows("continued: warning", "warnings, red, ended")
 	},
-	"an alert that fires again after a false end keeps its message open": func(m *monitoring) {
+	"an alert that fires again after a false end pages anew": func(m *monitoring) {
 		m.post("g", "a,u,10,0 b,u,10,0", "both")
 		m.post("g", "a,r,10,20 b,u,10,0", "b")
 		m.post("g", "a,u,10,0 b,u,10,0", "both")
 		m.post("g", "a,u,10,0 b,r,10,30", "a")
-		m.shows("a, red, open")
+		m.shows("continued: b, open", "a, red, open")
 	},
 	"the end of an earlier outage changes nothing": func(m *monitoring) {
 		m.post("g", "a,u,30,0 b,u,30,0", "down")
@@ -277,13 +257,11 @@ var alertCases = map[string]func(m *monitoring){
 		for i := range maxEdits + 2 {
 			m.post("g", "a,u,10,0", fmt.Sprint("@bob ", i))
 		}
-		m.shows("continued: @bob 20, open", "@bob 21, red")
+		m.shows("continued: @bob 20, open", "@bob 21, red, open")
 		if got := m.messages()[0].Attributes.Get(parley.AttrMentions); got != "bob" {
 			m.t.Errorf("the continued message mentions %q", got)
 		}
-		if u := m.f.st.urgentMessage(m.messages()[0].ID); !u.names("bob") {
-			m.t.Errorf("the continued message pages %+v", u.Named)
-		}
+		m.want("waiting bob", "alert a")
 		m.post("g", "a,r,10,20", "up")
 		m.shows("continued: @bob 20, ended", "up")
 	},
@@ -317,11 +295,23 @@ var alertCases = map[string]func(m *monitoring){
 			m.t.Error(all)
 		}
 	},
-	"a refused post is not remembered": func(m *monitoring) {
+	"an alert whose message did not fit gets one with its next post": func(m *monitoring) {
 		m.must("limits 10 0 0 0 0 0")
-		m.line("as #ops 3.0 a alerts #ops g a,u,10,0 x*11")
+		m.post("g", "a,u,10,0", "x*11")
+		m.want("waiting bob", "alert a")
 		m.post("g", "a,u,10,0", "down")
 		m.shows("down, red, open")
+	},
+	"an end without a text keeps the text, and posts nothing for an unknown alert": func(m *monitoring) {
+		m.post("g", "a,u,0,0", "down")
+		m.post("g", "a,r,0,0", "")
+		m.post("g", "b,r,0,0", "")
+		m.shows("down, ended")
+	},
+	"an end that cannot be trusted stops nothing": func(m *monitoring) {
+		m.post("g", "a,u,10,0", "down")
+		m.post("g", "a,?,10,0", "unknown")
+		m.shows("unknown, red, open")
 	},
 }
 
@@ -334,68 +324,101 @@ func TestAlerts(t *testing.T) {
 	}
 }
 
-func TestAPostAtTheQuotaSaysSoAndPagesLater(t *testing.T) {
-	t.Parallel()
-	m := newMonitoring(t, "")
-	for i := range urgentQuota(0) {
-		m.webhook = []string{"a", "b"}[i%2]
-		m.post("g", fmt.Sprintf("%x,u,10,0", i), "down")
-	}
-	const warning = "Could not page: the creator of this webhook has too many unconfirmed urgent messages."
-	for range 2 {
-		answer := m.post("g", "fff,u,10,0", "too many")
-		last := m.messages()[urgentQuota(0):]
-		if !strings.Contains(answer, warning) || len(last) != 1 || last[0].Body != warning+"\ntoo many" || last[0].Attributes.Urgent() {
-			t.Fatalf("the answer is %q, and the room ends with %+v", answer, last)
-		}
-	}
-	m.confirm(0)
-	m.post("g", "fff,u,10,0", "too many")
-	if all := m.messages(); !m.isOpen(all[len(all)-1].ID) {
-		t.Errorf("the repeat has not paged: %+v", all[len(all)-1])
-	}
-}
-
 // manyAlerts returns parley.MaxAlerts alerts in one state, whose fingerprints differ for each group.
 func manyAlerts(group int, state parley.AlertState) string {
-	alerts := make([]parley.Alert, parley.MaxAlerts)
+	alerts := make([]string, parley.MaxAlerts)
 	for i := range alerts {
-		alerts[i] = parley.Alert{Fingerprint: uint64(group<<32 | i), State: state, StartsAt: 10}
+		alerts[i] = fmt.Sprintf("%d-%d,%c,10,0", group, i, state)
 	}
-	return parley.FormatAlerts(alerts)
+	return strings.Join(alerts, " ")
 }
 
-func TestRememberedAlertsHaveAQuota(t *testing.T) {
+func TestFullTableForgetsNoAlertThatMayPage(t *testing.T) {
 	t.Parallel()
 	m := newMonitoring(t, "")
-	m.post("open", manyAlerts(0, parley.AlertStateUrgent), "open")
-	for group := 1; group <= 30; group++ {
-		m.post("g", manyAlerts(group, parley.AlertStateUrgent), "confirmed")
-		m.confirm(group)
+	m.post("g", manyAlerts(-1, parley.AlertStateFiring), "these give way")
+	for group := range maxWebhookAlerts / parley.MaxAlerts {
+		m.post("g", manyAlerts(group, parley.AlertStateUrgent), "down")
 	}
-	used := m.f.st.alerts.bytes
+	m.want("list bob #ops", "5000 firing, 5000 unconfirmed")
+	m.want("by bob confirm #ops all", "count=5000")
+
+	m.post("g", "x,u,10,0", "down")
+	m.want("stream bob", "alert x")
+	m.post("g", "y,u,10,0", "down")
 	m.line("restart")
-	if used > maxWebhookAlerts || used < maxWebhookAlerts*9/10 || m.f.st.alerts.bytes != used {
-		t.Errorf("the alerts use %d bytes, and %d after a restart; the quota is %d", used, m.f.st.alerts.bytes, maxWebhookAlerts)
-	}
-	m.post("open", manyAlerts(0, parley.AlertStateResolved), "up")
-	m.post("g", manyAlerts(30, parley.AlertStateUrgent), "confirmed")
-	m.post("g", manyAlerts(1, parley.AlertStateUrgent), "forgotten")
-	if all := m.messages(); len(all) != 32 || m.isOpen(all[0].ID) || !m.isOpen(all[31].ID) {
-		t.Errorf("%d messages; want the first one resolved, and only the oldest confirmed group to page again", len(all))
-	}
+	m.want("list bob #ops", "5001 firing, 1 unconfirmed\nalert y: paging")
+	m.want("by bob confirm #ops bob", "the alerts that page now are newer")
+	m.want("by bob confirm #ops all", "count=1")
+
+	m.post("g", manyAlerts(0, parley.AlertStateResolved), "up")
+	m.post("g", "x,u,10,0 y,u,10,0", "down")
+	m.want("list bob #ops", "4002 firing, 2 unconfirmed")
 }
 
 func TestAFullClusterKeepsTheAlertsOfEachWebhook(t *testing.T) {
-	for _, c := range []struct{ own, total, want int }{
-		{0, maxAlerts/2 - 1, maxWebhookAlerts},
-		{0, maxAlerts / 2, 16 << 10},
-		{500_000, maxAlerts / 2, 500_000},
-		{100, maxAlerts, 100},
+	for _, c := range []struct{ own, inRoom, total, want int }{
+		{0, 0, maxAlerts/2 - 1, maxWebhookAlerts},
+		{0, 0, maxAlerts / 2, fewWebhookAlerts},
+		{0, manyRoomAlerts, manyRoomAlerts, fewWebhookAlerts},
+		{3000, 3000, maxAlerts / 2, 3000},
+		{10, 10, maxAlerts, 10},
 	} {
-		if got := alertQuota(c.own, c.total); got != c.want {
-			t.Errorf("alertQuota(%d, %d) = %d, want %d", c.own, c.total, got, c.want)
+		if got := alertQuota(c.own, c.inRoom, c.total); got != c.want {
+			t.Errorf("%+v: the quota is %d", c, got)
 		}
+	}
+}
+
+// A loop must neither push out what people have written, nor fill the disk, and yet each outage must page.
+func TestLoopOfTriggerAndResolveIsBounded(t *testing.T) {
+	t.Parallel()
+	const retention, rounds = 1000, 2 * maxWebhookAlerts
+	for name, format := range map[string]string{
+		"one key":    "k,%[1]c,0,0",
+		"new starts": "k,%c,%d,0",
+		"new keys":   "k%[2]d,%[1]c,0,0",
+	} {
+		for _, diskFull := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, "/", diskFull), func(t *testing.T) {
+				s := newScript(t)
+				s.must("register Ann v", "register Bob v", fmt.Sprint("by ann room ann #ops open ", retention))
+				for range retention {
+					s.must("by ann send Ann #ops history")
+				}
+				s.must("by bob role bob #ops _ member", "by bob urgenttoken bob a 1 _ #ops")
+				s.l.setLimits(Limits{DiskFull: diskFull})
+				var sizes []int
+				for i := 1; i <= rounds; i++ {
+					for pages, state := range slices.Backward([]parley.AlertState{parley.AlertStateResolved, parley.AlertStateUrgent}) {
+						s.must(fmt.Sprintf("as #ops 3.0 a alerts #ops g "+format+" %[1]c", state, i))
+						if got := len(s.f.PagingTables()); got != pages {
+							t.Fatalf("round %d, state %c: %d tables page", i, state, got)
+						}
+					}
+					if i%(rounds/2) == 0 {
+						_, backup := backUp(s.l, nil)
+						sizes = append(sizes, len(backup))
+					}
+				}
+				evicted := s.f.st.directory.get("#ops").removed
+				if sizes[1] > sizes[0]+sizes[0]/50 || evicted > retention/16 || diskFull && evicted > 0 {
+					t.Errorf("the state has grown from %d to %d bytes, and %d messages were evicted", sizes[0], sizes[1], evicted)
+				}
+			})
+		}
+	}
+}
+
+func TestNoticesAboutPagingHaveAQuota(t *testing.T) {
+	s := newOpsScript(t)
+	for range 3 * maxPagingNotices {
+		s.must("by bob urgenttoken bob a 1 _ #ops")
+		s.want("by bob revoke bob a", "was revoked")
+	}
+	s.must("by ann urgenttoken ann b 1 _ #ops", "by ann revoke ann b")
+	if n := s.f.st.directory.get("#ops").count(); n != maxPagingNotices+1 {
+		t.Errorf("the room has %d notices, want %d about Bob and one about Ann", n, maxPagingNotices)
 	}
 }
 
@@ -405,16 +428,16 @@ func TestAlertsAreForgottenWithTheirWebhook(t *testing.T) {
 		m := newMonitoring(t, "")
 		m.post("g", "a,u,10,0", "down")
 		m.must(removal)
-		used := m.f.st.alerts.bytes
+		used := m.f.st.alerts.series
 		m.line("restart")
-		if used != 0 || m.f.st.alerts.bytes != 0 {
-			t.Errorf("%s: the alerts use %d bytes, and %d after a restart", removal, used, m.f.st.alerts.bytes)
+		if used != 0 || m.f.st.alerts.series != 0 {
+			t.Errorf("%s: there are %d series, and %d after a restart", removal, used, m.f.st.alerts.series)
 		}
 	}
 }
 
-// TestRandomAlertsAreShownAndPaged posts what Alertmanager would while routes change at random. After
-// each post, its firing alerts are open or confirmed. In the end, nothing is red or open.
+// TestRandomAlertsAreShownAndPaged posts what Alertmanager would while routes change at random. Exactly
+// the posts with a new outage are urgent. In the end, nothing is red or open.
 func TestRandomAlertsAreShownAndPaged(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(30) {
@@ -422,7 +445,6 @@ func TestRandomAlertsAreShownAndPaged(t *testing.T) {
 		m := newMonitoring(t, "")
 		var startsAt [5]int // of each alert's outage; 0 while it does not fire
 		var pagedBy [5]parley.MessageID
-		confirmed := make(map[parley.MessageID]bool)
 		post := func(now int, group string, fires func(alert int) (listed, firing bool)) {
 			var entries []string
 			var unhandled []int
@@ -433,7 +455,7 @@ func TestRandomAlertsAreShownAndPaged(t *testing.T) {
 						startsAt[alert], pagedBy[alert] = now, 0
 					}
 					entries = append(entries, fmt.Sprintf("%d,u,%d,0", alert, startsAt[alert]))
-					if !confirmed[pagedBy[alert]] && !m.isOpen(pagedBy[alert]) {
+					if pagedBy[alert] == 0 {
 						unhandled = append(unhandled, alert)
 					}
 				case listed && startsAt[alert] != 0:
@@ -446,7 +468,8 @@ func TestRandomAlertsAreShownAndPaged(t *testing.T) {
 			}
 			m.post(group, strings.Join(entries, " "), fmt.Sprint(now))
 			id := parley.MessageID(position(m.l.index, 0))
-			if m.isOpen(id) != (unhandled != nil) {
+			last := m.messages()[len(m.messages())-1]
+			if pages := last.ID == id && last.Attributes.Urgent(); pages != (unhandled != nil) {
 				t.Fatalf("seed %d, step %d: %q should page for %v", seed, now, entries, unhandled)
 			}
 			for _, alert := range unhandled {
@@ -457,10 +480,6 @@ func TestRandomAlertsAreShownAndPaged(t *testing.T) {
 			m.wait("4m")
 			mask := random.IntN(1 << len(startsAt))
 			post(now, fmt.Sprint(mask), func(alert int) (bool, bool) { return mask&(1<<alert) != 0, random.IntN(4) > 0 })
-			if id := pagedBy[random.IntN(len(pagedBy))]; random.IntN(4) == 0 && m.isOpen(id) {
-				m.must(fmt.Sprintf("as bob 2.0 2.0 say confirm %d.0 bob #ops", id.Index()))
-				confirmed[id] = true
-			}
 		}
 		post(80, "all", func(int) (bool, bool) { return true, false })
 		for _, message := range m.messages() {

@@ -156,7 +156,7 @@ func (c *chat) addErasure(b *Batch) {
 // checkEntry takes the results of a log entry, and checks the invariants that need no backup.
 func (c *chat) checkEntry(results []parley.Result) {
 	for i, r := range results {
-		if accepted := c.onResult[i]; accepted != nil && r.Code == parley.CodeOK {
+		if accepted := c.onResult[i]; accepted != nil && r.Message != 0 {
 			accepted(r)
 		}
 	}
@@ -193,7 +193,8 @@ func (c *chat) checkTextsAreGone() {
 	}
 	for _, text := range c.texts {
 		_, pages := c.state.OpenUrgent(cmp.Or(text.editOf, text.id))
-		if isRoom(text.to) && !stored[cmp.Or(text.editOf, text.id)] && !pages {
+		isTitle := c.state.st.alerts.messages[text.id] != nil // it lasts as long as its alert
+		if isRoom(text.to) && !stored[cmp.Or(text.editOf, text.id)] && !pages && !isTitle {
 			c.gone[text.marker] = "its room has dropped its message"
 		}
 	}

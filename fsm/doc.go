@@ -33,7 +33,8 @@
 //   - account.go and account_*: users, logins, tokens, invitations, single sign-on and the policy.
 //   - room.go and room_*: settings, members, retention and floods.
 //   - message.go and message_*: sending, editing, reading and searching; files and webhooks.
-//   - paging.go and paging_*: urgent messages, alerts, recipients, devices and notifications.
+//   - paging.go and paging_*: urgent messages, recipients, devices, notifications, and whether a room can page.
+//   - alert.go and alert_*: the alerts of webhooks, and which of them page.
 //   - cluster.go and cluster_*: nodes, joins, the certificate and the version of the state.
 //
 // The other files serve all subjects:

@@ -79,8 +79,13 @@ func storedParts(c *contents) map[string]any {
 		"profiles":     c.profiles,
 		"deliveries":   c.deliveries,
 	}
-	for room, alerts := range c.alerts.byRoom {
-		parts["alerts of "+room] = []byte(encodeRecord(alerts)) // the encoding makes nil and empty lists the same
+	parts["index of alerts"] = []any{c.alerts.clock, c.alerts.series, len(c.alerts.paging), len(c.alerts.byRoom)}
+	for id, t := range c.alerts.tables {
+		// The encoding makes nil and empty lists the same.
+		parts["table of alerts "+id.String()] = []any{t.tableHeader, t.reached, len(t.paging), encodeRecord(t.series)}
+	}
+	for id, m := range c.alerts.messages {
+		parts["alerts of the message "+id.String()] = []int{len(m.listed), len(m.shown), m.firing}
 	}
 	for _, u := range slices.Concat(c.urgent, c.endedUrgent) {
 		stored := *u

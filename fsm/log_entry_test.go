@@ -114,6 +114,9 @@ func everyOp() *Batch {
 	b.AddProgress(NotificationProgress{Key: "a key"})
 	b.AddProgress(NotificationProgress{UpTo: 1 << 40, Deliveries: []Item{{"k", "v"}}, Devices: []DeviceReport{{User: "ann", Device: Item{"device:1", "a key"}, Gone: true}}})
 	b.Add(parley.Request{Command: parley.ConfirmByLink{Secret: "a key"}})
+	webhook := &parley.Actor{User: "#ops", Incarnation: 1 << 16, Credential: 1, ByToken: true}
+	b.Add(parley.Request{As: webhook, Command: alertPostTo("#ops", "group", "down", "a,u,10,0,@ann")})
+	b.Add(parley.Request{Command: parley.ConfirmAlerts{Room: "#ops", Selection: selection{Scope: selectAlert}.encode(), Undo: true}})
 	b.AddApplyRetention("#ops")
 	b.AddErase(Erasure{Copies: []StoredCopy{{4, 1 << 16}, {4, 2 << 16}}, Stored: 10})
 	return b

@@ -139,12 +139,19 @@ func (c *chatter) pick(from ...string) string { return from[c.rand.IntN(len(from
 
 // send sends a new text with random mentions. It may be refused.
 func (c *chatter) send(from, to string, values map[string]string) {
+	c.submit(from, parley.Send{From: from, To: to, Body: c.text(), Attributes: parley.MakeAttributes(values)})
+}
+
+func (c *chatter) text() string {
 	names := []string{"", "", "", "", "", "", "", "@ann", "@BOB", "@çelik", "@all"}
-	body := fmt.Sprint(c.pick(names...), " ", c.pick(names...), " ", c.l.index)
-	attrs := parley.MakeAttributes(values)
-	if r := c.do(from, parley.Send{From: from, To: to, Body: body, Attributes: attrs}); r.Code == parley.CodeOK {
-		c.sent = append(c.sent, parley.Message{ID: r.Message, From: from, To: to})
-		c.wasText[r.Message] = attrs.IsText()
+	return fmt.Sprint(c.pick(names...), " ", c.pick(names...), " ", c.l.index)
+}
+
+func (c *chatter) submit(from string, command parley.Command) {
+	m, _ := parley.MessageOf(command)
+	if r := c.do(from, command); r.Message != 0 {
+		c.sent = append(c.sent, parley.Message{ID: r.Message, From: from, To: m.To})
+		c.wasText[r.Message] = m.Attributes.IsText()
 	}
 }
 
@@ -169,7 +176,7 @@ func (c *chatter) step() {
 		c.send(user, conversation, map[string]string{parley.AttrUrgent: "true"})
 	case n < 80:
 		alerts := c.pick("a,f,1,0", "a,f,1,0 b,f,2,0", "b,f,2,0", "a,r,1,3", "a,r,1,3 b,r,2,3")
-		c.send(room, room, map[string]string{parley.AttrKind: parley.KindNotice, parley.AttrKey: c.pick("a", "b"), parley.AttrAlerts: alerts})
+		c.submit(room, alertPostTo(room, c.pick("a", "b"), c.text(), alerts))
 	case n < 100:
 		c.send(user, earlier.To, about(c.pick(parley.KindReaction, parley.KindReaction, parley.KindConfirm)))
 	case n < 150:

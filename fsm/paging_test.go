@@ -101,22 +101,16 @@ func newOpsScript(t *testing.T) *script {
 	return s
 }
 
-func TestUrgentMessagesOfWebhooksCountForTheirCreator(t *testing.T) {
+func TestAlertsAndUrgentMessagesShareNoQuota(t *testing.T) {
 	s := newOpsScript(t)
-	s.must("by bob urgenttoken bob a 1 _ #ops", "by bob urgenttoken bob b 1 _ #ops")
+	s.must("by bob urgenttoken bob a 1 _ #ops")
 	for i := range maxUrgentOfUser {
-		s.must(fmt.Sprintf("as #ops 3.0 %c urgent _ #ops down %d", "ab"[i%2], i))
+		s.must(fmt.Sprint("as #ops 3.0 a urgent _ #ops down ", i), "by bob urgent Bob bob mine")
 	}
 	s.want("by bob urgent Bob ann down", "limit of 20 open urgent messages")
 	s.want("preview bob #ops down", "limit of 20 open urgent messages")
-	s.line("as #ops 3.0 a urgent _ #ops one more")
-	if n := s.f.OpenUrgentCount(); n != maxUrgentOfUser {
-		t.Errorf("%d urgent messages are open", n)
-	}
-	s.must("by ann urgent Ann #ops down", "by ann role ann #ops bob banned")
-	if n := s.f.OpenUrgentCount(); n != 1 {
-		t.Errorf("%d urgent messages are open after the ban, want only Ann's", n)
-	}
+	s.must("as #ops 3.0 a urgent _ #ops one more")
+	s.want("waiting ann", "one more, and 20 more")
 }
 
 func TestNobodyIsRefusedAFirstUrgentMessage(t *testing.T) {
@@ -252,7 +246,7 @@ func TestLaterUserOfACreatorsNameHasNoHoldOnWebhooks(t *testing.T) {
 	for range maxUrgentOfUser {
 		s.must("by bob urgent Bob bob mine")
 	}
-	s.want("as #ops 3.0 a urgent _ #ops down", "ok message=")
+	s.must("as #ops 3.0 a urgent _ #ops down")
 	s.must("restart", "by bob delete bob")
 	s.want("report ann #ops last", `"down": Ann has no device.`)
 
@@ -260,24 +254,16 @@ func TestLaterUserOfACreatorsNameHasNoHoldOnWebhooks(t *testing.T) {
 	s.want("inbox bob", "unread=0")
 }
 
-func TestCreatorOfAWebhookLearnsThatNobodyHasConfirmed(t *testing.T) {
-	s := newOpsScript(t)
-	s.must("by bob urgenttoken bob a 1 _ #ops", "as #ops 3.0 a urgent _ #ops down", "time 30m", "lead")
-	s.want("history ann #ops 0 0 1", "mentions=Bob name=Parley")
-}
-
 func TestPostThatCouldNotPageStillNotifies(t *testing.T) {
 	s := newOpsScript(t)
 	s.must("register Cy v", "by cy role cy #ops _ member", "by bob urgenttoken bob a 1 _ #ops", "by bob token bob b 1 _ #ops")
-	for range maxUrgentOfUser {
-		s.must("by bob urgent Bob bob mine")
-	}
 	for _, step := range []struct{ setup, webhook, text, want string }{
-		{"", "a", "down", "mentions=all name="},
+		{"by ann setroom ann #ops moderators-urgent 0", "a", "down", "mentions=all name="},
 		{"", "a", "@cy down", "mentions=Cy name="},
 		{"", "b", "down", "hook=6262626262626262 name="}, // it was never meant to wake anybody
-		{"by ann setroom ann #ops moderators-mention-all 0", "a", "down", "mentions=Bob name="},
-		{"by ann paging ann #ops ann 0", "a", "down", "mentions=Ann name="},
+		{"by ann setroom ann #ops moderators-mention-all 0", "a", "down 2", "mentions=Bob name="},
+		{"by ann setroom ann #ops moderators-urgent 0", "a", "down 3", "mentions=all name="},
+		{"by ann paging ann #ops ann 0", "a", "down 4", "mentions=Ann name="},
 		{"", "a", "@nobody down", "mentions=Ann name="},
 		{"", "a", "cy: down", "mentions=Cy Ann name="},
 	} {
@@ -290,7 +276,7 @@ func TestPostThatCouldNotPageStillNotifies(t *testing.T) {
 	s.must("restart")
 }
 
-func TestRefusedPostStillResolves(t *testing.T) {
+func TestPostResolvesEvenIfItsMessageIsRefused(t *testing.T) {
 	for name, block := range map[string]func(*script){
 		"moderated": func(s *script) { s.must("by ann setroom ann #ops moderated 0") },
 		"full disk": func(s *script) { s.l.setLimits(Limits{DiskFull: true}) },
@@ -298,20 +284,16 @@ func TestRefusedPostStillResolves(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			post := func(state parley.AlertState, text string) string {
-				alerts := parley.FormatAlerts([]parley.Alert{{Fingerprint: 1, State: state, StartsAt: 1}})
-				return "as #ops 3.0 a alerts #ops g " + alerts + " " + text
+				return fmt.Sprintf("as #ops 3.0 a alerts #ops g 1,%c,1,0 %s", state, text)
 			}
 			s := newOpsScript(t)
 			s.must("by bob urgenttoken bob a 1 _ #ops", post(parley.AlertStateUrgent, "down"))
 			block(s)
-			s.line(post(parley.AlertStateUrgent, "still down"))
-			s.want("waiting ann", `"down"`)
-			if got := s.line(post(parley.AlertStateResolved, "up again")); strings.HasPrefix(got, "ok") {
-				t.Fatalf("the post was not refused: %s", got)
+			if got := s.line(post(parley.AlertStateResolved, "up again")); strings.Contains(got, "message=") {
+				t.Fatalf("the message was stored: %s", got)
 			}
 			s.must("restart")
-			s.want("report ann #ops 0", `"down": Resolved.`)
-			s.want("history ann #ops 0 0 1", "is resolved, but the post that says so could not be stored")
+			s.want("report ann #ops 0", `"alert 1": Resolved.`)
 		})
 	}
 }

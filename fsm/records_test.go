@@ -35,6 +35,7 @@ func (f *filler) fill(v reflect.Value) {
 	case v.Type() == reflect.TypeFor[time.Time]():
 		v.Set(reflect.ValueOf(epoch.Add(time.Duration(n))))
 	case v.Type() == reflect.TypeFor[*list.Element](): // a recursive type, which is never stored
+	case v.Type() == reflect.TypeFor[*alertTable](), v.Type() == reflect.TypeFor[*series](): // they point back to an owner
 	case v.Type() == reflect.TypeFor[fifo.Queue[reply]](): // only its elements are stored
 		f.fill(v.FieldByName("buf"))
 	case v.CanInt():
@@ -114,12 +115,31 @@ var recordExamples = []recordExample{
 		st.mutableNodes()[n.ID] = *n
 	}, func(st *state) storedNode { return st.nodes["n1"] }),
 
-	exampleOf(checkpoint.Records, prefixAlert, func(st *state, m *alertMessage) {
-		m.Webhook.Room, m.Webhook.Token = "#ops", 1
-		m.Listed = slices.Repeat(m.Listed, parley.MaxAlerts)
-		m.Listed[0].StartsAt = parley.MaxAlertTime
-		st.putAlertMessage(m)
-	}, func(st *state) alertMessage { return *st.alerts.byRoom["#ops"][1][0] }),
+	exampleOf(checkpoint.Records, keyAlertClock, func(st *state, c *alertClock) {
+		st.now = c.Stamp
+		st.setAlertClock(c.Time)
+	}, func(st *state) alertClock { return st.alerts.clock }),
+
+	exampleOf(checkpoint.Records, prefixAlertTable, func(st *state, h *tableHeader) {
+		h.Room = "#ops"
+		st.putTable(st.alerts.addTable(*h))
+	}, func(st *state) tableHeader { return st.alerts.byRoom["#ops"][0].tableHeader }),
+
+	exampleOf(checkpoint.Records, prefixAlertReach,
+		func(st *state, r *alertReach) { st.putAlertReach(putExampleTable(st), "ann", *r) },
+		func(st *state) alertReach { return st.alerts.tables[1].reached["ann"] }),
+
+	exampleOf(checkpoint.Records, prefixAlertSeries, func(st *state, s *series) {
+		s.Table, s.Fingerprint = 1, 1
+		linked := *s
+		st.alerts.addSeries(putExampleTable(st), &linked)
+		st.putSeries(&linked)
+	}, func(st *state) series {
+		s := *st.alerts.tables[1].series[1]
+		a := *s.Outages[0]
+		a.series, s.table, s.Outages = nil, nil, []*alert{&a}
+		return s
+	}),
 
 	exampleOf(checkpoint.Records, prefixDelivery,
 		func(st *state, value *string) { st.putDelivery("key", *value) },
@@ -191,8 +211,9 @@ var recordExamples = []recordExample{
 	}, func(st *state) urgentMessage { return *st.endedUrgent[0] }),
 
 	exampleOf(checkpoint.Records, prefixWrites, func(st *state, w *hourlyWrites) {
+		st.now = int64(w.hour) * int64(time.Hour)
 		for person, v := range w.by {
-			st.putWrites("#ops", &room{writes: *w}, person, v)
+			st.addWrite("#ops", new(room), person, v)
 		}
 	}, func(st *state) hourlyWrites { return st.rooms["#ops"].writes }),
 
@@ -231,6 +252,12 @@ var recordExamples = []recordExample{
 		m.Admissions[0].Expires = timeOf(math.MaxInt64)
 		st.joinMeta = *m
 	}, func(st *state) joinMeta { return st.joinMeta }),
+}
+
+func putExampleTable(st *state) *alertTable {
+	t := st.alerts.addTable(tableHeader{ID: 1, Webhook: Webhook{Room: "#ops"}})
+	st.putTable(t)
+	return t
 }
 
 func messageExample(correct func(*messageHeader)) recordExample {
@@ -348,7 +375,8 @@ func TestInvalidRecordsAreRefused(t *testing.T) {
 			st.putDevice("ann", profileItem{key: parley.ItemDevice + "phone", value: "x"}, deviceState{Problem: long})
 		},
 		"alert": func(st *state) {
-			st.putAlertMessage(&alertMessage{id: 1, Webhook: webhookID{Room: "#ops"}, Paged: []trackedAlert{{StartsAt: -1}}})
+			empty := &series{Table: putExampleTable(st).ID}
+			st.setRecord(empty.recordKey(), encodeRecord(empty))
 		},
 	} {
 		f := startChanged(t, change)
@@ -367,10 +395,10 @@ func TestNewFieldsKeepTheBytesOfRecords(t *testing.T) {
 	var all strings.Builder
 	for _, record := range []any{
 		parley.Policy{}, Limits{}, storedNode{}, Admission{}, storedRoom{}, invite{}, reset{}, parley.SSOSettings{},
-		ssoIdentity{}, storedDevice{}, trackedAlert{}, urgentMessage{}, parley.Recipient{}, Certificates{},
+		ssoIdentity{}, storedDevice{}, tableHeader{}, alertClock{}, alertReach{}, urgentMessage{}, parley.Recipient{}, Certificates{},
 		// Empty lists must be left out, as nil ones are.
 		joinMeta{Admissions: []Admission{}, RemovedKeys: []string{}},
-		alertMessage{Listed: []trackedAlert{}, Paged: []trackedAlert{}},
+		series{Outages: []*alert{}}, alert{Messages: []parley.MessageID{}},
 	} {
 		text, err := cbor.Diagnose([]byte(encodeRecord(record)))
 		if err != nil {

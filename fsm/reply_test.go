@@ -13,7 +13,7 @@ func TestEveryRefusalHasTextAndOwnNumber(t *testing.T) {
 			continue
 		}
 		got := reply{code: parley.CodeBadRequest, reason: reason(n)}.result()
-		if got.Reason != info.name || reason(n) == reasonWebhookNotUrgent {
+		if got.Reason != info.name || reason(n) == reasonCount {
 			t.Errorf("%s has the number %d, which belongs to a constant", info.name, n)
 		}
 		if got.Detail == "" && reason(n) != refusedNoSuchUser.reason {

@@ -34,8 +34,6 @@ type room struct {
 	writes   hourlyWrites
 	evicted  hourlyEviction
 	told     onCallState // see settleOnCall
-
-	namedByAlerts map[string]bool // see noteNamed; it is not stored, and only events depend on it
 }
 
 // set updates a user's membership in memory. The role RoomNobody removes it.

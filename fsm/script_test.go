@@ -50,12 +50,13 @@ type script struct {
 	f   *FSM
 	l   *testLog
 
-	lastUrgent parley.MessageID // what "last" stands for in place of an ID
+	lastUrgent parley.MessageID                 // what "last" stands for in place of an ID
+	seen       map[string]parley.AlertSelection // see script.alert
 }
 
 // newScript returns a script with an empty state.
 func newScript(t *testing.T) *script {
-	s := &script{t: t, dir: t.TempDir()}
+	s := &script{t: t, dir: t.TempDir(), seen: make(map[string]parley.AlertSelection)}
 	s.f = s.open()
 	t.Cleanup(func() { s.f.Close() }) // closing twice is harmless
 	s.l = newTestLog(t, s.f)
@@ -135,6 +136,9 @@ func (s *script) line(line string) string {
 	if output, ok := s.urgent(r, w); ok {
 		return output
 	}
+	if output, ok := s.alert(r, w); ok {
+		return output
+	}
 	switch w[0] {
 	case "create":
 		r.Command = parley.CreateUser{Name: w[1]}
@@ -151,9 +155,8 @@ func (s *script) line(line string) string {
 			values[parley.AttrUrgent] = "true"
 		}
 		r.Command = parley.Send{To: w[1], Body: strings.Join(w[3:], " "), Attributes: parley.MakeAttributes(values)}
-	case "alerts": // arguments: #ROOM GROUP ALERTS TEXT; ALERTS is parley.AttrAlerts with + for a space
-		alerts, _ := parley.ParseAlerts(strings.ReplaceAll(w[3], "+", " "))
-		r.Command = alertPostTo(w[1], w[2], strings.Join(w[4:], " "), alerts)
+	case "alerts": // arguments: #ROOM GROUP ALERTS TEXT; ALERTS is as for alertPostTo, with + for a space
+		r.Command = alertPostTo(w[1], w[2], strings.Join(w[4:], " "), strings.ReplaceAll(w[3], "+", " "))
 	case "urgent": // arguments: FROM TO TEXT
 		r.Command = parley.Send{From: w[1], To: w[2], Body: strings.Join(w[3:], " "), Attributes: "urgent=true\n"}
 	case "system": // arguments: FROM TO TEXT
@@ -387,6 +390,9 @@ func (s *script) result(r parley.Result) string {
 		if n != 0 {
 			fmt.Fprintf(&b, " %s=%d.%d", what, n>>16, n&0xffff>>2)
 		}
+	}
+	if r.Count != 0 {
+		fmt.Fprintf(&b, " count=%d", r.Count)
 	}
 	if r.Index != 0 {
 		fmt.Fprintf(&b, " index=%d", r.Index)
