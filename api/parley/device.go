@@ -109,11 +109,12 @@ type DeviceTest struct {
 	Status   string // its HTTP status, such as "200 OK", or why there is none; never its response body
 }
 
-// ConfirmByLink confirms an urgent message with the secret that its notification has brought to one
+// ConfirmByLink confirms an urgent message or alerts with the secret that a notification has brought to one
 // device, in the name of that device's owner. It needs no login. The secret ends with the message
 // and with the device, and does not work while the owner is disabled or banned from the room.
 //
-// Result: [CodeOK] with Message, [CodePermissionDenied], [CodeBadRequest] if the message has ended.
+// Result: [CodeOK] with Message, [CodePermissionDenied], [CodeBadRequest] if the message has ended. For alerts, it
+// is that of [ConfirmAlerts].
 type ConfirmByLink struct {
 	Secret Secret `log:"secret"`
 }
