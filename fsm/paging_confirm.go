@@ -146,6 +146,17 @@ func (st *state) openConfirmLink(secret parley.Secret) (user string, claim confi
 	return user, claim, st.mayConfirmByLink(user) && slices.ContainsFunc(st.profiles.of[user].deviceItems(), isItsDevice)
 }
 
+// CheckConfirmLink returns the refusal that a secret would get now because it is forged or has ended with its
+// device, or CodeOK.
+func (f *FSM) CheckConfirmLink(secret parley.Secret) parley.Result {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	if _, _, ok := f.st.openConfirmLink(secret); !ok {
+		return refusedBadConfirmLink.result()
+	}
+	return parley.Result{}
+}
+
 // confirmByLinkCmd confirms an urgent message or alerts in the name of the user whose device has got the secret.
 type confirmByLinkCmd struct{ parley.ConfirmByLink }
 

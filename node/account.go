@@ -41,6 +41,11 @@ func (n *Node) HasSession(id parley.SessionID) bool { return n.fsm.HasSession(id
 // changes nothing.
 func (n *Node) CheckUser(r parley.Request) parley.Result { return n.fsm.CheckUser(r) }
 
+// CheckConfirmLink returns a refusal unless this node's state knows the secret of a Confirm button as genuine.
+func (n *Node) CheckConfirmLink(secret parley.Secret) parley.Result {
+	return n.fsm.CheckConfirmLink(secret)
+}
+
 // Account returns the credentials of a user.
 func (n *Node) Account(name string) (parley.Account, error) { return n.fsm.Account(name) }
 

@@ -345,3 +345,7 @@ func (f *Fake) Revision() uint64                            { return f.state.Rev
 func (f *Fake) HasSession(id parley.SessionID) bool         { return f.state.HasSession(id) }
 func (f *Fake) CheckUser(r parley.Request) parley.Result    { return f.state.CheckUser(r) }
 func (f *Fake) Account(name string) (parley.Account, error) { return f.state.Account(name) }
+
+func (f *Fake) CheckConfirmLink(secret parley.Secret) parley.Result {
+	return f.state.CheckConfirmLink(secret)
+}

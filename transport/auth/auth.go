@@ -34,6 +34,8 @@ type Cluster interface {
 	Account(name string) (parley.Account, error)
 	// CheckUser returns the refusal that a StoreUser would get now, or CodeOK.
 	CheckUser(r parley.Request) parley.Result
+	// CheckConfirmLink returns a refusal if the secret of a Confirm button is not genuine, or CodeOK.
+	CheckConfirmLink(secret parley.Secret) parley.Result
 	// HasSession reports whether the state remembers a session.
 	HasSession(id parley.SessionID) bool
 	// TicketKey returns the key that signs tickets, or "" if there is none yet.

@@ -163,6 +163,12 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 		if _, creates := c.(parley.CreateRoom); creates {
 			refusal = s.limitCreation()
 		}
+	case parley.ConfirmByLink:
+		// Unlike the refusals below, this one stays out of the log, because anybody can cause it.
+		if refusal, err := s.checkConfirmLink(parley.WithoutStale(ctx), c.Secret); err != nil || refusal.Code != parley.CodeOK {
+			done(refusal, err)
+			return
+		}
 	case parley.CreateUser:
 		r.Command, refusal, err = s.createUser(parley.WithoutStale(ctx), c)
 	case parley.SetPassword:
@@ -297,6 +303,18 @@ func (s *service) permitRoom(conversation string, needed parley.Scope) parley.Re
 		return parley.Result{}
 	}
 	return s.permitScope(needed)
+}
+
+// checkConfirmLink refuses a forged secret of a Confirm button. Before that, it lets this node catch up with the
+// leader, because the device or the key may be new.
+func (s *service) checkConfirmLink(ctx context.Context, secret parley.Secret) (parley.Result, error) {
+	if r := s.auth.cluster.CheckConfirmLink(secret); r.Code == parley.CodeOK {
+		return r, nil
+	}
+	if _, err := s.auth.cluster.Get(ctx, parley.GetPolicy{}); err != nil {
+		return parley.Result{}, err
+	}
+	return s.auth.cluster.CheckConfirmLink(secret), nil
 }
 
 // limitCreation applies the rate limit on new users and rooms to the client's address. The cluster
