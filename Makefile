@@ -162,6 +162,10 @@ bench-web: ## the web client beside that of the binary OTHER=path: a returning u
 bench-urgent: ## from an urgent message to the push service, beside the binary OTHER=path; eight minutes on a quiet machine
 	cd test/e2e && $(GO) test -run '^TestUrgentLatency$$' -count=1 -v -timeout 30m -compare '$(abspath $(OTHER))'
 
+.PHONY: bench-alerts
+bench-alerts: ## a post with 10 and with 1,000 alerts firing, and the first notification beside the binary OTHER=path; two minutes
+	cd test/e2e && $(GO) test -run '^TestAlertSpeed$$' -count=1 -v -timeout 30m -compare '$(abspath $(OTHER))'
+
 .PHONY: bench-files
 bench-files: ## files, compared with cp and with NATS' object store, in 90 s on a quiet machine
 	cd test/bench && $(GO) run -mod=mod . -files

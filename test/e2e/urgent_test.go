@@ -5,10 +5,12 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -25,17 +27,27 @@ const pagerPassword = "a long password"
 
 // pager is a cluster in which Ann can page Ben, whose phone is a URL, in #ops.
 type pager struct {
-	t       *testing.T
-	cluster *local.Cluster
-	rings   chan time.Time // when each urgent notification has arrived at the push service
+	t             *testing.T
+	cluster       *local.Cluster
+	notifications chan notification // the urgent notifications that have arrived at the push service
 }
+
+type notification struct {
+	at     time.Time
+	text   string
+	button string // the path of its Confirm button
+}
+
+var buttonPath = regexp.MustCompile(`/confirm/[^"]+`)
 
 // startPager starts a pager with nodes of a binary, or of this source code if that is "".
 func startPager(t *testing.T, binary string) *pager {
-	p := &pager{t: t, rings: make(chan time.Time, 100)}
+	p := &pager{t: t, notifications: make(chan notification, 1000)}
 	service := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("X-Priority") == "urgent" {
-			p.rings <- time.Now()
+			at := time.Now()
+			text, _ := io.ReadAll(r.Body) // its node may have been killed
+			p.notifications <- notification{at, string(text), buttonPath.FindString(r.Header.Get("X-Actions"))}
 		}
 	}))
 	t.Cleanup(service.Close)
@@ -44,7 +56,13 @@ func startPager(t *testing.T, binary string) *pager {
 		harness.SetNodeBinary(&cfg, binary)
 	}
 	p.cluster = harness.StartClusterWith(t, cfg)
-	harness.MustAdmin(t, p.cluster.Nodes()[0], "admin", "policy", "push-hosts", service.Listener.Addr().String())
+	allow := []string{"admin", "policy", "push-hosts", service.Listener.Addr().String()}
+	first := p.cluster.Nodes()[0]
+	if binary == "" {
+		harness.MustAdmin(t, first, allow...)
+	} else if out, err := exec.Command(binary, append(allow, "--admin-socket", filepath.Join(first.Data, "admin.sock"))...).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out) // only a node's own binary is sure to understand its socket
+	}
 	for _, user := range []string{"Ann", "Ben", "Cy"} {
 		p.call("", "CreateUser", fields{"name": user, "password": pagerPassword})
 	}
@@ -56,9 +74,9 @@ func startPager(t *testing.T, binary string) *pager {
 
 type fields = map[string]any
 
-// call makes a call at the first node, and returns the ID of the message that it has sent, if any. It uses
+// call makes a call at the first node, and returns some fields of its answer. It uses
 // JSON, which other binaries understand too. user may be "".
-func (p *pager) call(user, method string, request fields) (messageID string) {
+func (p *pager) call(user, method string, request fields) (answer struct{ MessageID, Token, Message string }) {
 	p.t.Helper()
 	body, _ := json.Marshal(request) // cannot fail for strings
 	url := "http://" + p.cluster.Servers()[0] + "/parley.v1.ChatService/" + method
@@ -75,11 +93,10 @@ func (p *pager) call(user, method string, request fields) (messageID string) {
 		p.t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	var answer struct{ MessageID, Message string }
 	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil || resp.StatusCode != http.StatusOK {
 		p.t.Fatalf("%s: %s: %s, %v", method, resp.Status, answer.Message, err)
 	}
-	return answer.MessageID
+	return answer
 }
 
 func (p *pager) want(pattern, user string, args ...string) {
@@ -155,9 +172,9 @@ func TestUrgentLatency(t *testing.T) {
 
 // measure pages Ben, and returns how long after the acknowledgement his push service is called.
 func (p *pager) measure() time.Duration {
-	id := p.call("Ann", "Send", fields{"to": "#ops", "body": "@Ben down", "attributes": fields{"urgent": "true"}})
+	id := p.call("Ann", "Send", fields{"to": "#ops", "body": "@Ben down", "attributes": fields{"urgent": "true"}}).MessageID
 	acknowledged := time.Now()
-	rang := wait.For(p.t, "the push service is called", p.rings)
+	first := wait.For(p.t, "the push service is called", p.notifications)
 	p.call("Ben", "Send", fields{"to": "#ops", "kind": "confirm", "attributes": fields{"re": id}})
-	return max(0, rang.Sub(acknowledged))
+	return max(0, first.at.Sub(acknowledged))
 }
