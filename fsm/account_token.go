@@ -150,7 +150,7 @@ func (c *addTokenCmd) apply(st *state, _ origin) reply {
 	}
 	// Expired tokens are deleted now, so that they do not count against the quota.
 	l.tokens = slices.DeleteFunc(slices.Clone(l.tokens), func(old token) bool {
-		return old.hash.ID() == t.hash.ID() || expired(old.expires, st.now)
+		return old.hash.ID() == t.hash.ID() || st.isDisposable(old)
 	})
 	if limit := uint64(st.policy.WithDefaults().Tokens); uint64(len(l.tokens)) >= limit {
 		return refusedTooManyTokens.withValue(limit)

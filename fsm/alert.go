@@ -55,7 +55,10 @@ type series struct {
 type alert struct {
 	StartsAt int64 // as in parley.Alert
 	FiredAt  int64 // when the cluster has learned of it, in Unix nanoseconds
-	Title    string
+	// Renewed is the position at which an alert without a start has last begun to fire. Earlier Messages are about
+	// earlier outages.
+	Renewed uint64
+	Title   string
 	// Named has the case-folded names of those whom it names, sorted and separated by spaces. One of them can be
 	// parley.Everybody. All others are members or invited, and not disabled.
 	Named    string
@@ -234,18 +237,23 @@ func (st *state) forgetAlert(a *alert) {
 }
 
 // releaseAlerts ends what the alerts of a webhook have to do with a user who has left the room or is disabled.
-// The user can also be parley.Everybody, whom the webhook may no longer name.
-func (st *state) releaseAlerts(t *alertTable, user string, pos uint64) {
+// The user can also be parley.Everybody, whom the webhook may no longer name. silenced says that a firing alert
+// has lost its last name, and may not page without one.
+func (st *state) releaseAlerts(t *alertTable, user string, pos uint64) (silenced bool) {
 	st.putAlertReach(t, user, alertReach{})
 	for _, s := range t.series {
 		changed := false
 		for _, a := range s.Outages {
 			if a.Confirmation.By == user {
+				// Otherwise anybody could join, confirm and leave, and so end an alert without a key for good.
+				a.Firing = a.Firing || a.Keyless && st.alertTime() < a.Confirmation.LapsesAt
 				a.undoConfirmation()
 				changed = true
 			}
 			if a.names(user) {
+				wasNeeded := a.needsSomebody()
 				a.setNamed(slices.DeleteFunc(strings.Fields(a.Named), func(named string) bool { return named == user }), pos)
+				silenced = silenced || wasNeeded && !a.needsSomebody()
 				changed = true
 			}
 		}
@@ -253,4 +261,5 @@ func (st *state) releaseAlerts(t *alertTable, user string, pos uint64) {
 			st.settleSeries(s, pos)
 		}
 	}
+	return silenced
 }

@@ -88,9 +88,14 @@ func (x *alertIndex) indexMessages(a *alert) {
 	}
 }
 
+// hasMessage reports whether any of a.Messages is about the present outage.
+func (a *alert) hasMessage() bool {
+	return len(a.Messages) > 0 && uint64(a.Messages[len(a.Messages)-1]) >= a.Renewed
+}
+
 // message returns the newest message about an alert, or 0.
 func (a *alert) message() parley.MessageID {
-	if len(a.Messages) > 0 {
+	if a.hasMessage() {
 		return a.Messages[len(a.Messages)-1]
 	}
 	return a.series.Shown.Message

@@ -221,11 +221,7 @@ func (st *state) recordOutages(p *alertPost) {
 // makeSpace evicts series if the new ones of a post would not fit, and returns how many its table may have.
 func (st *state) makeSpace(p *alertPost) (quota int) {
 	t := p.table
-	inRoom := 0
-	for _, other := range st.alerts.byRoom[t.Room] {
-		inRoom += len(other.series)
-	}
-	quota = alertQuota(len(t.series), inRoom, st.alerts.series)
+	quota = alertQuota(len(t.series), max(st.countSeriesIn(t.Room), st.countSeriesOf(t.Creator)), st.alerts.series)
 	unknown := p.countUnknown()
 	if excess := len(t.series) + unknown - quota; excess > 0 && unknown > 0 {
 		fires := make(map[uint64]bool)
@@ -244,10 +240,11 @@ func (st *state) recordAlert(p *alertPost, posted parley.Alert) *alert {
 	if !a.Firing && a.StartsAt == 0 { // without a start, only the end tells one outage from the next
 		a.FiredAt, a.Urgent, a.Confirmation = st.now, false, confirmation{}
 		a.pageAnew(p.pos)
-		st.alerts.setMessages(a, nil)
+		a.Renewed = p.pos
 	}
 	a.Title, a.Keyless = posted.Title, posted.Keyless
-	a.Firing, a.ForgetAt = isUnresolved(posted), st.alertTime()+forgetAlertAfter
+	a.Firing = posted.State == parley.AlertStateFiring || posted.State == parley.AlertStateUrgent
+	a.ForgetAt = st.alertTime() + forgetAlertAfter
 	if posted.State == parley.AlertStateUrgent {
 		a.Urgent = true
 		a.setNamed(st.namedByAlert(p.table, posted), p.pos)

@@ -212,7 +212,9 @@ func (st *state) maySeeAlert(a *alert, q parley.GetReport) bool {
 // messageReport returns the report of the alerts that the message q.ID has listed, if the asker may see any.
 func (st *state) messageReport(q parley.GetReport, now time.Time) (report parley.Report, ok bool) {
 	sel := selection{Scope: selectMessage, ID: q.ID, View: st.viewNow()}
-	alerts := slices.DeleteFunc(st.alertsInScope(q.Conversation, sel), func(a *alert) bool { return !st.maySeeAlert(a, q) })
+	alerts := slices.DeleteFunc(st.alertsInScope(q.Conversation, sel), func(a *alert) bool {
+		return uint64(q.ID) < a.Renewed || !st.maySeeAlert(a, q)
+	})
 	if len(alerts) == 0 {
 		return report, false
 	}
@@ -244,7 +246,7 @@ func (st *state) findAlertReport(q parley.GetReport, now time.Time) (report parl
 		report, ok = st.streamReport(slices.MaxFunc(own, compareAge).series.table, q.By, now)
 		return report, true, ok
 	}
-	isHidden := func(a *alert) bool { return len(a.Messages) == 0 || !st.maySeeAlert(a, q) }
+	isHidden := func(a *alert) bool { return !a.hasMessage() || !st.maySeeAlert(a, q) }
 	all := st.alertsInScope(q.Conversation, selection{Scope: selectRoom})
 	for _, alerts := range [][]*alert{paging, all} {
 		if alerts = slices.DeleteFunc(alerts, isHidden); len(alerts) > 0 {

@@ -231,7 +231,8 @@ func (f *FSM) PagingTable(id parley.MessageID) PagingTable {
 		verdict.Unreachable = verdict.Unreachable || needsRoom && !room.reachesAnybody()
 		found.Users = st.possibleSubscribersOf(room.room)
 	}
-	if len(verdict.Escalate) > 0 || verdict.Unreachable != t.Unreachable {
+	isNoticeDue := t.OwesNotice && t.NoticeAfter <= st.alerts.clock.Time
+	if len(verdict.Escalate) > 0 || verdict.Unreachable != t.Unreachable || isNoticeDue {
 		verdict.Escalate = verdict.Escalate[:min(len(verdict.Escalate), maxUrgentProgress)]
 		found.Verdict = &verdict
 	}

@@ -47,6 +47,7 @@ type tableHeader struct {
 
 	Problem     webhookProblem // as the room was last told
 	Unreachable bool           // the leader has found that an alert pages, but reaches nobody
+	OwesNotice  bool           // the room has yet to be told of that
 	NoticeAfter time.Duration  // before this time, the room is not told of that again
 }
 
@@ -203,6 +204,23 @@ func (st *state) dropTable(t *alertTable) {
 	if len(x.byRoom[t.Room]) == 0 {
 		delete(x.byRoom, t.Room)
 	}
+}
+
+func (st *state) countSeriesIn(room string) (n int) {
+	for _, t := range st.alerts.byRoom[room] {
+		n += len(t.series)
+	}
+	return n
+}
+
+// countSeriesOf returns the number of series in all webhooks of a user.
+func (st *state) countSeriesOf(creator string) (n int) {
+	for _, own := range st.copyTokens(creator) {
+		if t := st.alerts.of(Webhook{own.room, own.hash.ID()}); t != nil {
+			n += len(t.series)
+		}
+	}
+	return n
 }
 
 // evictSeries forgets up to n series of a table early, the oldest first. It keeps those with a firing alert that

@@ -360,7 +360,7 @@ func TestAFullClusterKeepsTheAlertsOfEachWebhook(t *testing.T) {
 	for _, c := range []struct{ own, inRoom, total, want int }{
 		{0, 0, maxAlerts/2 - 1, maxWebhookAlerts},
 		{0, 0, maxAlerts / 2, fewWebhookAlerts},
-		{0, manyRoomAlerts, manyRoomAlerts, fewWebhookAlerts},
+		{0, manySharedAlerts, manySharedAlerts, fewWebhookAlerts},
 		{3000, 3000, maxAlerts / 2, 3000},
 		{10, 10, maxAlerts, 10},
 	} {
@@ -419,6 +419,54 @@ func TestNoticesAboutPagingHaveAQuota(t *testing.T) {
 	s.must("by ann urgenttoken ann b 1 _ #ops", "by ann revoke ann b")
 	if n := s.f.st.directory.get("#ops").count(); n != maxPagingNotices+1 {
 		t.Errorf("the room has %d notices, want %d about Bob and one about Ann", n, maxPagingNotices)
+	}
+}
+
+func TestRoomIsToldOfEachOutageThatReachesNobody(t *testing.T) {
+	m := newMonitoring(t, "restart")
+	m.post("g", "a,u,10,0", "down")
+	m.must("judge")
+	m.want("notices ann #ops", "reaches nobody")
+	m.post("g", "a,r,10,20", "up")
+	m.post("g", "b,u,10,0", "down")
+	m.must("judge")
+	if got := m.line("notices ann #ops"); got != "" {
+		t.Errorf("a second notice comes at once: %s", got)
+	}
+	m.wait("15m")
+	m.must("judge")
+	m.want("notices ann #ops", "reaches nobody")
+}
+
+func TestNoEverydayActionSilencesAnAlertUnnoticed(t *testing.T) {
+	const post = "as #ops 3.0 a urgent _ #ops "
+	for name, c := range map[string]struct {
+		lines       []string
+		query, want string
+	}{
+		"whoever has confirmed an alert without a key leaves": {
+			[]string{post + "down", "by cy say confirm last Cy #ops", "by cy role cy #ops _ nobody"},
+			"list ann #ops", "down: paging",
+		},
+		"its only possible recipient is disabled": {
+			[]string{"by ann setroom ann #ops moderators-mention-all 0", post + "@cy down", "as admin disable cy"},
+			"notices ann #ops", "the person it named has gone",
+		},
+		"its expired webhook is replaced": {
+			[]string{post + "down", "pass 1h", "by bob urgenttoken bob b 1 _ #ops"},
+			"list ann #ops", "down: paging",
+		},
+		"the message of an earlier outage is confirmed": {
+			[]string{post + "down", "by cy say confirm last Cy #ops", post + "down"},
+			"by ann say confirm 8.0 Ann #ops", "the alerts that page now are newer",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newOpsScript(t)
+			s.must("register Cy v", "by cy role cy #ops _ member", "by bob urgenttoken bob a 1 1h #ops")
+			s.must(c.lines...)
+			s.want(c.query, c.want)
+		})
 	}
 }
 

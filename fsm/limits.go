@@ -44,9 +44,9 @@ const (
 	maxKeys          = 4000      // newest messages of a room whose retries are found by parley.AttrKey
 	maxWebhooks      = 256       // webhooks of one room
 	manyWebhooks     = 100_000   // webhooks in the cluster, from which on each room may have only two; 600 bytes of memory each
-	maxWebhookAlerts = 5000      // series of alerts of one webhook; each has about 1 KiB of memory
-	fewWebhookAlerts = 100       // the same while its room or the cluster has many
-	manyRoomAlerts   = 10_000    // series in one room; a change of its settings visits them all
+	maxWebhookAlerts = 5000      // series of alerts of one webhook; each has 1 to 4 KiB of memory
+	fewWebhookAlerts = 100       // the same while its room, its creator or the cluster has many
+	manySharedAlerts = 10_000    // series of one room or creator; a change of a room's settings visits them all
 	maxAlerts        = 200_000   // series in the cluster
 	maxOutages       = 8         // outages that a series remembers
 	maxAlertMessages = 8         // messages through which an alert can be confirmed

@@ -43,7 +43,7 @@ func (st *state) addWebhook(creator string, t token) reply {
 	if t.urgent && r.settings.ModeratorsUrgent && t.member.role < parley.RoomModerator {
 		return refusedUrgentNeedsModerator
 	}
-	webhooks := slices.DeleteFunc(st.copyTokens(t.room), func(old token) bool { return expired(old.expires, st.now) })
+	webhooks := slices.DeleteFunc(st.copyTokens(t.room), st.isDisposable)
 	if quota := webhookQuota(t.member.role, len(st.alerts.tables)); uint64(len(webhooks)) >= quota {
 		return refusedTooManyWebhooks.withValue(quota)
 	}
@@ -52,6 +52,15 @@ func (st *state) addWebhook(creator string, t token) reply {
 	}
 	st.putWebhooks(t.room, append(webhooks, t))
 	return reply{}
+}
+
+// isDisposable reports whether a token has expired, and can be deleted without ending an alert that pages.
+func (st *state) isDisposable(t token) bool {
+	if !expired(t.expires, st.now) {
+		return false
+	}
+	table := st.alerts.of(Webhook{t.room, t.hash.ID()})
+	return table == nil || len(table.paging) == 0
 }
 
 // putWebhooks replaces all webhooks of a room.

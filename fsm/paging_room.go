@@ -31,15 +31,15 @@ func (st *state) unsettleIfPaging(name string, leavers ...string) {
 }
 
 // settleRooms settles the marked rooms. It returns a warning for the issuer of the command at pos, or 0.
-func (st *state) settleRooms(pos uint64) (first warning) {
+func (st *state) settleRooms(pos uint64) (worst warning) {
 	if len(st.unsettled) == 0 {
 		return 0
 	}
 	for _, name := range slices.Sorted(maps.Keys(st.unsettled)) {
-		first = cmp.Or(first, st.settleRoom(name, st.unsettled[name], pos))
+		worst = max(worst, st.settleRoom(name, st.unsettled[name], pos))
 	}
 	st.unsettled = nil
-	return first
+	return worst
 }
 
 func (st *state) settleRoom(name string, leavers []string, pos uint64) (w warning) {
@@ -53,7 +53,7 @@ func (st *state) settleRoom(name string, leavers []string, pos uint64) (w warnin
 	w = st.settleOnCall(name, r)
 	for _, t := range slices.Clone(st.alerts.byRoom[name]) {
 		if st.login(name).token(t.Token) == nil {
-			w = cmp.Or(w, st.removeRevokedTable(t))
+			w = max(w, st.removeRevokedTable(t))
 		}
 	}
 	for _, webhook := range st.copyTokens(name) {
@@ -61,9 +61,12 @@ func (st *state) settleRoom(name string, leavers []string, pos uint64) (w warnin
 		if t == nil { // a command adds at most one webhook, so the ID is unique
 			t = st.alerts.addTable(tableHeader{ID: parley.MessageID(pos), Webhook: Webhook{strings.Clone(name), webhook.hash.ID()}})
 		}
-		w = cmp.Or(w, st.settleWebhook(t, &webhook, pos))
+		w = max(w, st.settleWebhook(t, &webhook, pos))
 		for _, user := range leavers {
-			st.releaseAlerts(t, user, pos)
+			if st.releaseAlerts(t, user, pos) {
+				st.tellAboutWebhook(t, topicReach, lostItsRecipient)
+				w = max(w, warningWebhookCannotPage)
+			}
 		}
 		if len(t.paging) > 0 {
 			st.announceAlerts(t) // its recipients or their devices may have changed
@@ -108,7 +111,11 @@ func (st *state) settleOnCall(name string, r *room) (w warning) {
 	default:
 		n.text, n.mention = who+" is on call now.", r.onCall
 	}
-	isTold := st.postPagingNotice(n, cmp.Or(r.onCall, told.User))
+	topic := topicHandovers
+	if r.onCall == told.User {
+		topic = topicDevices
+	}
+	isTold := st.postPagingNotice(n, cmp.Or(r.onCall, told.User)+topic)
 	if room := st.displayName(name, name); isTold && r.onCall != told.User && st.mutes(r.onCall, room) {
 		st.postNotice(notice{to: r.onCall, text: "You are on call in " + room + " now."})
 	}
@@ -198,7 +205,7 @@ func (st *state) settleWebhook(t *alertTable, webhook *token, pos uint64) warnin
 	if t.Problem == before.Problem {
 		return 0
 	}
-	st.tellAboutWebhook(t, problemTexts[t.Problem])
+	st.tellAboutWebhook(t, topicWebhooks, problemTexts[t.Problem])
 	if t.Problem == webhookWorks {
 		return 0
 	}
@@ -214,27 +221,30 @@ func (st *state) removeRevokedTable(t *alertTable) warning {
 	if len(t.paging) > 0 {
 		text += fmt.Sprintf(" Unconfirmed alerts that have ended with it: %d.", len(t.paging))
 	}
-	st.tellAboutWebhook(t, text)
+	st.tellAboutWebhook(t, topicWebhooks, text)
 	return warningWebhookRevoked
 }
 
 const (
-	reachesNobody = " has an alert that reaches nobody, because none of its recipients has a working device."
+	reachesNobody    = " has an alert that reaches nobody, because none of its recipients has a working device."
+	lostItsRecipient = " has an alert that reaches nobody, because the person it named has gone. A moderator can put somebody on call."
 	// unreachableNoticeGap is the least time between two such notices about one webhook.
 	unreachableNoticeGap = 15 * time.Minute
 )
 
 // setUnreachable records whether an alert of a table reaches nobody, and tells the room if so.
 func (st *state) setUnreachable(t *alertTable, unreachable bool) {
-	if t.Unreachable == unreachable {
-		return
+	before := t.tableHeader
+	if t.Unreachable != unreachable {
+		t.Unreachable, t.OwesNotice = unreachable, unreachable
 	}
-	t.Unreachable = unreachable
-	if unreachable && st.alertTime() >= t.NoticeAfter {
+	if t.OwesNotice && st.alertTime() >= t.NoticeAfter {
 		t.NoticeAfter = st.alertTime() + unreachableNoticeGap
-		st.tellAboutWebhook(t, reachesNobody)
+		t.OwesNotice = !st.tellAboutWebhook(t, topicReach, reachesNobody)
 	}
-	st.putTable(t)
+	if t.tableHeader != before {
+		st.putTable(t)
+	}
 }
 
 // describeWebhook returns the subject of a sentence about a webhook. Nobody can delete a notice, so it quotes the
@@ -248,17 +258,26 @@ func (st *state) describeWebhook(t *alertTable) string {
 	return cmp.Or(st.displayName("", t.Creator), t.Creator) + "'s webhook " + label
 }
 
-func (st *state) tellAboutWebhook(t *alertTable, predicate string) {
-	st.postPagingNotice(notice{to: t.Room, text: st.describeWebhook(t) + predicate, mention: st.rooms[t.Room].onCall}, t.Creator)
+func (st *state) tellAboutWebhook(t *alertTable, topic, predicate string) bool {
+	return st.postPagingNotice(notice{to: t.Room, text: st.describeWebhook(t) + predicate, mention: st.rooms[t.Room].onCall}, t.Creator+topic)
 }
 
-// maxPagingNotices is how many notices about the devices and the webhooks of one person a room takes in a clock
-// hour. Without a limit, that person could push the history out by adding and removing them.
+// maxPagingNotices is how many notices about one person and topic a room takes in a clock hour. Without a limit,
+// that person could push the history out by adding and removing devices or webhooks.
 const maxPagingNotices = 20
 
-// postPagingNotice tells a room something about a person, and reports whether the quota has allowed that.
-func (st *state) postPagingNotice(n notice, person string) bool {
-	r, key := st.rooms[n.to], person+suffixNotices
+// The topics of notices, as suffixes of the keys in hourlyWrites. Each has its own quota, so that a flaky phone
+// does not hide a revoked webhook.
+const (
+	topicHandovers = " handovers"
+	topicDevices   = " devices"
+	topicWebhooks  = " webhooks"
+	topicReach     = " reach"
+)
+
+// postPagingNotice posts a notice, and reports whether the quota has allowed that. key is a person with a topic.
+func (st *state) postPagingNotice(n notice, key string) bool {
+	r := st.rooms[n.to]
 	if r.writes.hour == st.hour() && r.writes.by[key].messages >= maxPagingNotices {
 		return false
 	}

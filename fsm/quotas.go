@@ -154,12 +154,12 @@ func webhookQuota(role parley.RoomRole, total int) uint64 {
 	return maxWebhooks
 }
 
-// alertQuota returns how many series of alerts a webhook may have after a post, given how many it has, its room,
-// and the cluster. Half of maxAlerts is reserved for webhooks with few. A webhook never has to give up what it has
+// alertQuota returns how many series of alerts a webhook may have after a post, given how many it has, its room or its
+// creator, and the cluster. Half of maxAlerts is reserved for webhooks with few. A webhook never has to give up what it has
 // for another.
-func alertQuota(own, inRoom, total int) int {
+func alertQuota(own, shared, total int) int {
 	switch {
-	case total < maxAlerts/2 && inRoom < manyRoomAlerts:
+	case total < maxAlerts/2 && shared < manySharedAlerts:
 		return maxWebhookAlerts
 	case total < maxAlerts:
 		return max(min(own, maxWebhookAlerts), fewWebhookAlerts)

@@ -51,7 +51,6 @@ const (
 	allNewMembers = ""         // the sum for all new members
 	suffixDeleted = " deleted" // the webhooks of a deleted user, whose name anybody can take
 	suffixReserve = " reserve" // what a person has used of incidentReserve
-	suffixNotices = " notices" // see maxPagingNotices
 )
 
 // hourlyEviction counts how much of a room's history new members have evicted in one clock hour.

@@ -1,6 +1,7 @@
 package fsm
 
-// warning is the number of a [parley.Result].Warning. Sessions store the numbers, so they never change.
+// warning is the number of a [parley.Result].Warning. Sessions store the numbers, so they never change. If a
+// command causes several problems in rooms, its issuer gets the warning with the greatest number.
 type warning uint8
 
 const (

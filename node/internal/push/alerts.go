@@ -9,6 +9,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/internal/stopwatch"
 )
 
@@ -31,6 +32,10 @@ const (
 	// comparisonsPerStep limits how many pairs of a user and a route a table may cost, on average, in one step.
 	comparisonsPerStep = 100_000
 )
+
+// headStartRate limits how often the news of one stream goes before all reminders, where requests are scarce. Beyond
+// that it takes turns with them, or a long storm would stop the reminders of every other page.
+var headStartRate = fair.Rate{Burst: 3, Every: 10 * time.Minute}
 
 // pagingTable is what only the leader knows about a webhook whose alerts page. Its times are readings of the
 // alert clock.
@@ -149,6 +154,7 @@ func (t *term) queueStreams() {
 			}
 		}
 	}
+	maps.DeleteFunc(t.headStarts, func(_ key, b fair.TokenBucket) bool { return b.Tokens(t.now, headStartRate) == headStartRate.Burst })
 	maps.DeleteFunc(t.served, func(_ string, at time.Time) bool { return t.now.Sub(at) > slowInterval })
 }
 
@@ -247,9 +253,14 @@ func (t *term) prepareStream(k key, n *record) *attempt {
 	a.id.summary, a.creator = stream.Summary, t.tables[k.message].Creator
 	a.answer.Counted = counted{stream.View, stream.Newest} // in case another user's notification stands in for it
 	a.button = t.buttonOf(a.item)
-	a.turn = 0
-	if last := t.records[k.streamKey()]; last != nil && !n.isNews {
+	headStarts := t.headStarts[k]
+	switch last := t.records[k.streamKey()]; {
+	case n.isNews && headStarts.Tokens(t.now, headStartRate) > 0:
+		a.turn = 0
+	case last != nil:
 		a.turn = last.Time
+	default:
+		a.turn = n.Time
 	}
 	return a
 }
@@ -258,6 +269,11 @@ func (t *term) prepareStream(k key, n *record) *attempt {
 func (t *term) finishStream(a *attempt) {
 	if a.outcome == sent {
 		t.put(a.streamKey(), t.restart(&record{SentAt: t.alertClock.Elapsed(), Counted: a.answer.Counted, Button: a.button}))
+	}
+	if a.outcome == sent && a.isFirstUrgent() {
+		headStarts := t.headStarts[a.key]
+		headStarts.Take(t.now, headStartRate)
+		t.headStarts[a.key] = headStarts
 	}
 	if table := t.tables[a.message]; table != nil && a.outcome != failed {
 		table.examineAt = min(table.examineAt, t.alertTime+stepInterval/2)

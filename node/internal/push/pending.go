@@ -226,10 +226,20 @@ const (
 	verdictsPerCommand = 16
 )
 
+// saveDevices replicates which devices have begun or ceased to fail.
+func (t *term) saveDevices(devices []fsm.DeviceReport) error {
+	for part := range slices.Chunk(devices, devicesPerCommand) {
+		if err := t.store(fsm.NotificationProgress{Devices: part}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // save replicates the changes of a step, if there are any. That may take several commands, and the
 // leader can crash between two of them. So the order matters: first the deliveries, then the
 // cooldowns and reminders that rely on them, and last the high-water mark upTo.
-func (t *term) save(upTo parley.MessageID, devices []fsm.DeviceReport) error {
+func (t *term) save(upTo parley.MessageID) error {
 	var deliveries, others []fsm.Item
 	for k := range t.changed {
 		var value []byte
@@ -245,9 +255,6 @@ func (t *term) save(upTo parley.MessageID, devices []fsm.DeviceReport) error {
 	}
 	clear(t.changed)
 	var commands []fsm.NotificationProgress
-	for part := range slices.Chunk(devices, devicesPerCommand) {
-		commands = append(commands, fsm.NotificationProgress{Devices: part})
-	}
 	for part := range slices.Chunk(append(deliveries, others...), recordsPerCommand) {
 		commands = append(commands, fsm.NotificationProgress{Deliveries: part})
 	}

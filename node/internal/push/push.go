@@ -34,6 +34,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/fair"
 	"github.com/parley-chat/parley/internal/stopwatch"
 )
 
@@ -120,6 +121,7 @@ type term struct {
 
 	tables         map[parley.MessageID]*pagingTable // the webhooks whose alerts page
 	served         map[string]time.Time              // by the creator of a webhook: when an attempt for its alerts has last started
+	headStarts     map[key]fair.TokenBucket          // by the key of a delivery; see headStartRate
 	alertClock     stopwatch.Stopwatch               // its elapsed time is the true reading of the fsm.AlertClock
 	alertClockRuns bool
 	alertTime      time.Duration // that reading in the current step
@@ -153,6 +155,7 @@ func (s *Sender) Run(ctx context.Context, store func(fsm.NotificationProgress) e
 		pages:        make(map[parley.MessageID]*openPage),
 		tables:       make(map[parley.MessageID]*pagingTable),
 		served:       make(map[string]time.Time),
+		headStarts:   make(map[key]fair.TokenBucket),
 		rests:        make(map[deviceKey]rest),
 		riskedLogin:  make(map[string]stopwatch.Stopwatch),
 		inFlight:     make(map[string]int),
@@ -185,6 +188,9 @@ func (t *term) step(ctx context.Context) error {
 	if err := t.advanceUrgent(); err != nil {
 		return err
 	}
+	if err := t.saveDevices(devices); err != nil { // first, or an alert would escalate past a device that works again
+		return err
+	}
 	if err := t.advanceAlerts(); err != nil {
 		return err
 	}
@@ -207,7 +213,7 @@ func (t *term) step(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := t.save(upTo, devices); err != nil {
+	if err := t.save(upTo); err != nil {
 		return err
 	}
 	t.startDeliveries(ctx)
