@@ -65,7 +65,12 @@ func Plain(m *parley.Message) string {
 	if !name.IsRoom(m.From) && m.Attributes.Get(parley.AttrName) == "" {
 		return m.Attributes.NameFile(m.Body)
 	}
-	return m.Attributes.NameFile(outside(codeBlock, m.Body, func(text string) string {
+	return m.Attributes.NameFile(Strip(m.Body))
+}
+
+// Strip removes the markup of a text, except for code and strikethrough. A link becomes "label <URL>".
+func Strip(text string) string {
+	return outside(codeBlock, text, func(text string) string {
 		var b strings.Builder
 		for line := range strings.Lines(text) {
 			line, isQuote := strings.CutPrefix(line, ">")
@@ -75,7 +80,7 @@ func Plain(m *parley.Message) string {
 			b.WriteString(unmark(line, maxDepth))
 		}
 		return b.String()
-	}))
+	})
 }
 
 // maxDepth limits how deeply emphasis nests. Each level reads its text again.
