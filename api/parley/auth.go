@@ -48,6 +48,7 @@ type Identity struct {
 	Incarnation Incarnation
 	Scope       Scope
 	Room, Label string    // as in Token, if the login used one
+	Urgent      bool      // as in Token: it is a webhook that was made to page
 	Expires     time.Time // when the token expires; zero: never
 	// Protected is the log position at which the user first got a password. Later messages in
 	// this name cannot have been sent by an impostor. It is 0 if the user has no password.

@@ -339,7 +339,7 @@ func (auth *Authorizer) byToken(ctx context.Context, c parley.Credentials) (*ser
 	}
 	return &service{
 		auth: auth, address: c.Address, key: a.Key, protected: a.Protected,
-		scope: t.Scope, room: t.Room, label: t.Label, expires: t.Expires,
+		scope: t.Scope, room: t.Room, label: t.Label, urgent: t.Urgent, expires: t.Expires,
 		actor: &parley.Actor{User: a.Name, Incarnation: a.Incarnation, Credential: uint64(hash.ID()), ByToken: true},
 	}, nil
 }

@@ -25,6 +25,7 @@ type service struct {
 	scope    parley.Scope
 	room     string    // the room to which the token is restricted, or ""
 	label    string    // the token's label
+	urgent   bool      // whether the token is a webhook that was made to page
 	expires  time.Time // when the token, or a read-only or SSO ticket, expires; zero if the login never does
 
 	protected parley.MessageID // the log position at which the user first got a password, or 0
@@ -51,6 +52,7 @@ func (s *service) identity() parley.Identity {
 		Scope:       s.scope,
 		Room:        s.room,
 		Label:       s.label,
+		Urgent:      s.urgent,
 		Expires:     s.expires,
 		Protected:   s.protected,
 	}

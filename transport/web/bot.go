@@ -104,6 +104,7 @@ func (p *postRequest) updateMessage() (map[string]any, error) {
 	if err != nil {
 		return nil, err
 	}
+	p.post.Alerts = nil // an update does not page, even if it becomes a reply
 	ts := p.post.TS
 	_, err = p.send(to, parley.KindEdit, ts)
 	if toError(err).Class == parley.CodeMailboxFull.Name() { // a quota refuses the edit, so send the text as a reply

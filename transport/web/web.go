@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc/peer"
 
 	"github.com/parley-chat/parley/api/parley"
@@ -59,6 +60,8 @@ type Config struct {
 	Memory *fair.Semaphore
 	// Logger receives the gateway's log; nil discards it.
 	Logger *slog.Logger
+	// Metrics is where the gateway registers its metrics; nil: nowhere.
+	Metrics prometheus.Registerer
 }
 
 // Gateway serves HTTP/1.1 connections. [Gateway.Close] ends all its goroutines.
@@ -74,6 +77,8 @@ type Gateway struct {
 
 	// Only one small and one large post are parsed at a time, which leaves processor time for Raft.
 	smallPosts, largePosts *fair.Semaphore
+
+	unreachablePosts prometheus.Counter
 }
 
 // maxHeader is the maximum size of a request's header. net/http adds 4 KiB.
@@ -90,6 +95,12 @@ func New(cfg Config) *Gateway {
 	g := &Gateway{cfg: cfg, conns: transport.NewListener()}
 	g.keepAlives.digest = g.nodesDigest
 	g.smallPosts, g.largePosts = fair.NewSemaphore(1, "posts"), fair.NewSemaphore(1, "large posts")
+	g.unreachablePosts = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "parley_webhook_posts_unreachable_total", Help: "Posts with an alert that should page, but notifies no working device.",
+	})
+	if cfg.Metrics != nil {
+		cfg.Metrics.MustRegister(g.unreachablePosts)
+	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /parley.v1.ChatService/{method}", g.serveCall)
 	mux.HandleFunc("GET /watch", g.serveWatch)

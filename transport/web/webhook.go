@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/name"
 	"github.com/parley-chat/parley/internal/progress"
 	"github.com/parley-chat/parley/transport/rpc"
 	"github.com/parley-chat/parley/transport/web/internal/post"
@@ -44,7 +45,7 @@ type postRequest struct {
 	sum   [sha256.Size]byte // the hash of the body
 	held  int64             // bytes reserved in Config.Memory
 
-	warning     string // why the message could not page, or why a file is missing; or ""
+	warning     string // why the post pages nobody, or why a file is missing; or ""
 	editRefused bool   // the cluster has refused a chat.update
 }
 
@@ -54,6 +55,10 @@ func (g *Gateway) serveHook(w http.ResponseWriter, r *http.Request) {
 	defer p.release()
 	if err := p.hook(); err != nil {
 		g.refuseHook(w, r, toSlackError(err))
+		return
+	}
+	if event := p.post.Event; event.Action != "" { // Zabbix accepts no other status
+		p.writeJSON(http.StatusAccepted, map[string]any{"status": "success", "dedup_key": event.Key})
 		return
 	}
 	if p.post.ForNtfy || strings.HasSuffix(r.URL.Path, "/message") { // the clients of ntfy and Gotify expect JSON
@@ -81,8 +86,13 @@ func (p *postRequest) answer(fields map[string]any) {
 	if p.warning != "" {
 		fields["warning"] = p.warning
 	}
+	p.writeJSON(http.StatusOK, fields)
+}
+
+func (p *postRequest) writeJSON(status int, fields map[string]any) {
 	p.g.limitWrite(p.w)
 	p.w.Header().Set("Content-Type", "application/json")
+	p.w.WriteHeader(status)
 	_ = json.NewEncoder(p.w).Encode(fields) // the client has gone
 }
 
@@ -104,6 +114,9 @@ func (p *postRequest) hook() error {
 	}
 	if err := p.read(maxPost); err != nil {
 		return err
+	}
+	if p.post.Event.Action == post.Acknowledge { // only a person in the room can confirm an alert
+		return nil
 	}
 	_, err := p.sendWithFiles(p.id.Room)
 	return err
@@ -174,7 +187,7 @@ func (p *postRequest) read(limit int64) error {
 		MaxText:     p.g.cfg.MaxBody,
 		Webhook:     p.isHook(),
 		Token:       p.token,
-		Paging:      post.ParsePaging(p.r.URL.Query(), p.r.Header),
+		Paging:      post.ParsePaging(p.r.URL.Query(), p.r.Header, p.id.Urgent),
 	}
 	if p.isHook() {
 		options.Parameters = post.ParseParameters(p.r.URL.Query(), p.r.Header)
@@ -209,22 +222,18 @@ func (p *postRequest) Write(part []byte) (int, error) {
 	return len(part), nil
 }
 
-// send sends the post as a message, and returns its ID. re is the ID of the message that it replies to
-// or edits.
+// send sends the post as a message, and returns its ID, or "" if no message shows it. re is the ID of the
+// message that it replies to or edits.
 func (p *postRequest) send(to, kind, re string) (id string, err error) {
-	if p.post.Text == "" {
+	if p.post.Text == "" && p.post.Event.Action != post.Resolve {
 		return "", refusal(parley.CodeBadText, parley.ReasonEmptyPost, "the message has no text, title, field or image")
 	}
 	attributes := p.attributes(kind, re)
 	attributes[parley.AttrAlert] = p.post.Alert
-	if p.post.Urgent && kind != parley.KindEdit {
+	if p.post.Urgent() {
 		attributes[parley.AttrUrgent] = "true"
 	}
-	switch {
-	case p.post.Group != "":
-		group := sha256.Sum256([]byte(p.post.Group))
-		attributes[parley.AttrKey] = hex.EncodeToString(group[:8])
-	case isAlertmanager(p.r):
+	if isAlertmanager(p.r) && len(p.post.Alerts) == 0 {
 		// Alertmanager repeats a post if the response was lost, so its posts are deduplicated. Other
 		// senders repeat a text on purpose.
 		attributes[parley.AttrKey] = hex.EncodeToString(p.sum[:8])
@@ -233,14 +242,25 @@ func (p *postRequest) send(to, kind, re string) (id string, err error) {
 		// The alert must not wait long for its full text, and is sent without it if the upload fails.
 		attributes[parley.AttrFile], _ = p.upload("message.txt", strings.NewReader(p.post.Whole), p.g.cfg.RequestTimeout/2)
 	}
-	id, err = p.sendMessage(to, p.post.Text, attributes)
+	id, err = p.sendPost(to, attributes)
 	class := toError(err).Class
 	fileRefused := class == parley.CodeUploadAgain.Name() || class == parley.CodeMailboxFull.Name()
 	if attributes[parley.AttrFile] != "" && fileRefused {
 		delete(attributes, parley.AttrFile)
-		return p.sendMessage(to, p.post.Text, attributes)
+		return p.sendPost(to, attributes)
 	}
 	return id, err
+}
+
+// sendPost sends the text of the post. If it is from a webhook, its alerts are part of the same command.
+func (p *postRequest) sendPost(to string, attributes map[string]string) (id string, err error) {
+	message := parley.Send{To: to, Body: p.post.Text, Attributes: parley.MakeAttributes(attributes)}
+	if len(p.post.Alerts) == 0 || !name.IsRoom(p.id.User) {
+		return p.run(message)
+	}
+	return p.run(parley.Post{
+		Message: message, Alerts: p.post.Alerts, Group: p.post.Group, SkipUnknown: p.post.Event.Action == post.Resolve,
+	})
 }
 
 // attributes returns the attributes that all messages of a post have. re is as for send.
@@ -256,7 +276,7 @@ func (p *postRequest) attributes(kind, re string) map[string]string {
 // so that no alert waits for an upload. If one cannot be stored, the reply says so. The post still
 // succeeds then, because a retry would repeat the message.
 func (p *postRequest) sendWithFiles(to string) (id string, err error) {
-	if id, err = p.send(to, parley.KindNotice, p.post.Thread); err != nil {
+	if id, err = p.send(to, parley.KindNotice, p.post.Thread); err != nil || id == "" {
 		return "", err
 	}
 	for _, f := range p.post.Files {
@@ -279,7 +299,7 @@ func (p *postRequest) sendWithFiles(to string) (id string, err error) {
 func (p *postRequest) sendFile(to, re, text, file string) error {
 	attributes := p.attributes(parley.KindNotice, re)
 	attributes[parley.AttrFile] = file
-	_, err := p.sendMessage(to, text, attributes)
+	_, err := p.run(parley.Send{To: to, Body: text, Attributes: parley.MakeAttributes(attributes)})
 	return err
 }
 
@@ -290,28 +310,29 @@ func (p *postRequest) context() context.Context {
 }
 
 // upload stores a file, and returns its ID. It gives up after timeout, even with progress.
-func (p *postRequest) upload(name string, content io.Reader, timeout time.Duration) (id string, err error) {
+func (p *postRequest) upload(filename string, content io.Reader, timeout time.Duration) (id string, err error) {
 	ctx, cancel := context.WithTimeout(p.context(), timeout)
 	defer cancel()
-	f, err := parley.FilesOf(p.svc).Upload(ctx, parley.Upload{Name: name, Body: content})
+	f, err := parley.FilesOf(p.svc).Upload(ctx, parley.Upload{Name: filename, Body: content})
 	if err != nil {
 		return "", rpc.StatusOf(err)
 	}
 	return f.ID.String(), nil
 }
 
-// sendMessage sends one message and returns its ID. It passes on the warning of a message that could not page.
-func (p *postRequest) sendMessage(to, text string, attributes map[string]string) (id string, err error) {
-	message := parley.Send{To: to, Body: text, Attributes: parley.MakeAttributes(attributes)}
-	var command parley.Command = message
-	if _, isPost := attributes[parley.AttrAlert]; isPost && len(p.post.Alerts) > 0 && p.id.Room != "" && message.Attributes.IsText() {
-		command = parley.Post{Message: message, Alerts: p.post.Alerts, Group: parley.Fingerprint(p.post.Group)}
-	}
+// run runs a parley.Send or a parley.Post, and passes on its warning. It returns the ID of its message, or "".
+func (p *postRequest) run(command parley.Command) (id string, err error) {
 	r, err := p.g.cfg.Calls.Send(p.context(), p.svc, p.id, command)
 	if err != nil {
 		return "", err
 	}
 	p.warn(r.Warning)
+	if r.Unreachable {
+		p.g.unreachablePosts.Inc()
+	}
+	if r.Message == 0 {
+		return "", nil
+	}
 	return r.Message.String(), nil
 }
 

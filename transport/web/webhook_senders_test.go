@@ -20,8 +20,8 @@ func TestRequestsOfSendersAreShown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, hook := urgentHook(t)
 	for i := 0; i < len(archive.Files); i += 2 {
+		w, hook := urgentHook(t) // a new one, because a text that is already paging would not get a message
 		sender, want := archive.Files[i], string(archive.Files[i+1].Data)
 		head, body, _ := strings.Cut(strings.ReplaceAll(string(sender.Data), "TOKEN", hook), "\n\n")
 		lines := strings.Split(head, "\n")

@@ -43,19 +43,20 @@ func (w *world) issue(t parley.Token) string {
 // post posts to a webhook, and returns the history of its room.
 func (w *world) post(hook, body string, headers ...string) []parley.Message {
 	w.Helper()
-	if r, answer := w.do("POST", "/hooks/"+hook, body, headers...); r.StatusCode != 200 || answer != "ok" {
+	if r, answer := w.do("POST", "/hooks/"+hook, body, headers...); r.StatusCode != 200 || answer != "ok" && answer != "ok\n"+r.Header.Get("Parley-Warning")+"\n" {
 		w.Fatalf("%.200q: %s %s", body, r.Status, answer)
 	}
 	return w.history()
 }
 
+// history returns the messages of #ops, without the notices of the cluster.
 func (w *world) history() []parley.Message {
 	w.Helper()
 	r, err := parley.Ask(w.ctx, w.fake, parley.History{Of: "#ops", By: "ann"})
 	if err != nil {
 		w.Fatal(err)
 	}
-	return r.Messages
+	return slices.DeleteFunc(r.Messages, func(m parley.Message) bool { return m.Attributes.IsSystem() })
 }
 
 func zipped(text string) string {
@@ -222,18 +223,18 @@ func TestWhatMakesAPostUrgent(t *testing.T) {
 		query, priority, post string
 		want                  bool
 	}{
-		{"", "", "down", false},
-		{"?urgent", "", "down", true},
-		{"?urgent=true", "", `{"text":"down"}`, true},
-		{"?urgent=false", "", "down", false},
-		{"?urgent=off", "", "down", false},
-		{"?urgent=critical", "", "down", true},
-		{"", "urgent", "down", true},
-		{"", "5", "down", true},
-		{"", "4", "down", false},
+		{"", "", "a is down", true},
+		{"?urgent", "", "b is down", true},
+		{"?urgent=true", "", `{"text":"c is down"}`, true},
+		{"?urgent=false", "", "d is down", false},
+		{"?urgent=no", "5", "e is down", false},
+		{"?urgent=critical", "", "f is down", true},
+		{"", "1", "g is down", true},
+		{"?tags=white_check_mark", "", "g is up", false},
 		{"?urgent", "", green, false},
-		{"", "5", green, true},
-		{"", "", alertGroup("firing", "critical", "", "a"), false},
+		{"", "5", green, false},
+		{"", "", alertGroup("firing", "critical", "", "a"), true},
+		{"?urgent=no", "", alertGroup("firing", "critical", "", "h"), false},
 		{"?urgent", "", alertGroup("firing", "warning", "", "b"), true},
 		{"?urgent=1", "", alertGroup("firing", "warning", "", "c"), true},
 		{"?urgent", "5", alertGroup("resolved", "critical", "", "d"), false},
@@ -278,10 +279,7 @@ func TestATruncatedPostResolvesNothing(t *testing.T) {
 	if len(all) != 1 || !strings.Contains(all[0].Body, "[UNKNOWN:19]") || all[0].Attributes.Get(parley.AttrAlert) != "" {
 		t.Fatalf("after the truncated end: %+v", all)
 	}
-	// The alert would page again if its urgent message had been resolved.
-	if all = w.post(hook+"?urgent", alertGroup("firing", "critical", "", "a")); len(all) != 1 {
-		t.Errorf("after a repeat: %+v", all)
-	}
+	w.wantAlerts(1, 1)
 }
 
 func TestAGroupOfThousandsPagesOnceAndEnds(t *testing.T) {

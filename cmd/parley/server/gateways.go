@@ -48,7 +48,7 @@ func (v *server) serveClients(ln net.Listener, ircListeners []net.Listener) {
 		Calls: calls, Login: login, Cluster: v.node, Nodes: v.clientAddresses, Origins: v.settings.webOrigins(),
 		IdleTimeout: v.settings.IdleTimeout, MaxFrame: v.settings.maxFrame(), Logger: v.log, Kill: v.killFunc(),
 		MaxBody: int(v.settings.Node.Limits.BodyBytes), Memory: b.Memory,
-		Address: v.settings.Node.ClientAddr, Failover: v.node,
+		Address: v.settings.Node.ClientAddr, Failover: v.node, Metrics: v.reg,
 	})
 	frames := framed.New(v.settings.Node.Name, mux.ServerConfig{
 		Service: v.auth.Anonymous, Login: v.auth.Login, Leadership: v.node.Leadership,

@@ -128,7 +128,7 @@ func (v *server) start(ctx context.Context) (err error) {
 		return err
 	}
 	if v.peers, err = peer.Listen(peer.Config{
-		Name: s.Node.Name, Listen: s.PeerListen, Addrs: s.Peers, MaxFrame: s.maxFrame(), Logger: v.log,
+		Name: s.Node.Name, Listen: s.PeerListen, Addrs: s.Peers, MaxFrame: s.maxPeerFrame(), Logger: v.log,
 	}); err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/node"
 	"github.com/parley-chat/parley/transport"
@@ -81,3 +82,6 @@ func DefaultSettings() Settings {
 func (s *Settings) maxFrame() int {
 	return max(wire.DefaultMaxFrame, int(s.Node.Limits.BodyBytes)+8<<10)
 }
+
+// maxPeerFrame is maxFrame between nodes, where a webhook's post has its alerts in addition to its text.
+func (s *Settings) maxPeerFrame() int { return s.maxFrame() + parley.MaxAlertsSize }

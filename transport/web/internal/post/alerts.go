@@ -2,8 +2,6 @@ package post
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,11 +11,21 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 )
 
-// alerts writes a group of alerts, and returns the value for parley.AttrAlert. The input has the format of
-// https://prometheus.io/docs/alerting/latest/configuration/#webhook_config, which Grafana uses, too.
+// isGroup reports whether a post has the format of
+// https://prometheus.io/docs/alerting/latest/configuration/#webhook_config. Grafana uses it too, and other
+// senders imitate it without a groupKey.
+func isGroup(m gjson.Result) bool {
+	alerts := m.Get("alerts")
+	first := alerts.Get("0")
+	hasStatus := isResolved(first) || first.Get("status").Str == "firing"
+	hasKey := first.Get("fingerprint").Exists() || first.Get("labels").IsObject()
+	return alerts.IsArray() && (hasStatus && hasKey || m.Get("groupKey").Exists())
+}
+
+// readGroup writes a group of alerts, and sets them.
 //
 // What all alerts have in common comes first. Then each alert gets a line, the firing ones first.
-func (w *writer) alerts(m gjson.Result) (alert string) {
+func (p *Post) readGroup(w *writer, m gjson.Result, o Options) {
 	labels, notes := m.Get("commonLabels"), m.Get("commonAnnotations")
 	commonLabels, commonNotes := keys(labels), keys(notes)
 	var fire, resolved writer
@@ -43,40 +51,64 @@ func (w *writer) alerts(m gjson.Result) (alert string) {
 	case more > 0: // Alertmanager takes the status from the alerts that it has not cut
 		alert, state = "", fmt.Sprintf("[UNKNOWN:%d]", more)
 	}
-	title := cmp.Or(text(labels.Get("alertname")), text(m.Get("groupLabels.alertname")), text(m.Get("receiver")))
+	title := firstText(m, "commonLabels.alertname", "groupLabels.alertname", "receiver", "alerts.0.labels.alertname")
 	w.line(bold(link(state+" "+escape(title), text(m.Get("externalURL")))))
 	w.ownTexts(m)
 	w.line(annotations(notes, nil, "\n"))
 	w.line(formatLabels(labels, map[string]bool{"alertname": true}))
+	heading := w.String()
 	w.line(fire.String() + resolved.String())
 	if more > 0 {
 		w.line(fmt.Sprintf("• and %d more that the sender has left out, and that may be firing", more))
 	}
-	return alert
+
+	p.Alert = alert
+	p.Alerts = describeAlerts(m, listAlerts(m, o.Paging), heading, o)
+	p.Group = groupOf(m, p.Alerts)
+}
+
+// groupOf returns the value for parley.Post.Group. Without a groupKey, only posts with the same alerts are
+// one group, so that a post about some of them does not replace the text about the others.
+func groupOf(m gjson.Result, alerts []parley.Alert) (group uint64) {
+	if key := m.Get("groupKey"); key.Exists() {
+		return parley.Fingerprint(m.Get("receiver").String() + "\x00" + key.String())
+	}
+	for _, a := range alerts {
+		group += a.Fingerprint
+	}
+	return group
 }
 
 func isResolved(alert gjson.Result) bool { return alert.Get("status").String() == "resolved" }
 
+// alertEntry is an alert of a group, with the JSON that it was read from.
+type alertEntry struct {
+	parley.Alert
+	json gjson.Result
+}
+
 // listAlerts returns the alerts of a post as the cluster tracks them. Of more than parley.MaxAlerts, it
 // keeps those that can page, and then the newest. That choice does not depend on their status, so the
 // post that resolves a group lists the same ones.
-func listAlerts(m gjson.Result, paging Paging) []parley.Alert {
+func listAlerts(m gjson.Result, paging Paging) []alertEntry {
 	// A truncated post resolves nothing, because the alerts that it lacks may still fire.
 	complete := m.Get("truncatedAlerts").Int() <= 0
-	var canPage, others []parley.Alert
+	var canPage, others []alertEntry
 	for entry := range values(m.Get("alerts")) {
-		a := parley.Alert{Fingerprint: fingerprint(entry), State: parley.AlertStateFiring, StartsAt: alertTime(entry.Get("startsAt"))}
+		a := parley.Alert{Fingerprint: fingerprint(entry), StartsAt: alertTime(entry.Get("startsAt"))}
 		pages := paging.pagesForSeverity(text(entry.Get("labels.severity")))
 		switch resolved := isResolved(entry); {
 		case resolved && complete:
 			a.State, a.EndsAt = parley.AlertStateResolved, alertTime(entry.Get("endsAt"))
-		case !resolved && pages:
-			a.State = parley.AlertStateUrgent
+		case resolved:
+			a.State = parley.AlertStateUnknown
+		default:
+			a.State = firingState(pages)
 		}
 		if pages {
-			canPage = appendNewest(canPage, a)
+			canPage = appendNewest(canPage, alertEntry{a, entry})
 		} else {
-			others = appendNewest(others, a)
+			others = appendNewest(others, alertEntry{a, entry})
 		}
 	}
 	all := append(keepNewest(canPage), keepNewest(others)...)
@@ -85,7 +117,7 @@ func listAlerts(m gjson.Result, paging Paging) []parley.Alert {
 
 // appendNewest appends an alert to a list of which only the newest are needed. It bounds the list,
 // because a post can have millions of empty entries.
-func appendNewest(alerts []parley.Alert, a parley.Alert) []parley.Alert {
+func appendNewest(alerts []alertEntry, a alertEntry) []alertEntry {
 	if len(alerts) == 2*parley.MaxAlerts {
 		alerts = keepNewest(alerts)
 	}
@@ -93,8 +125,8 @@ func appendNewest(alerts []parley.Alert, a parley.Alert) []parley.Alert {
 }
 
 // keepNewest sorts alerts by their start, newest first, and returns at most parley.MaxAlerts of them.
-func keepNewest(alerts []parley.Alert) []parley.Alert {
-	slices.SortFunc(alerts, func(a, b parley.Alert) int {
+func keepNewest(alerts []alertEntry) []alertEntry {
+	slices.SortFunc(alerts, func(a, b alertEntry) int {
 		return cmp.Or(cmp.Compare(b.StartsAt, a.StartsAt), cmp.Compare(a.Fingerprint, b.Fingerprint))
 	})
 	return alerts[:min(len(alerts), parley.MaxAlerts)]
@@ -103,8 +135,7 @@ func keepNewest(alerts []parley.Alert) []parley.Alert {
 // fingerprint returns a hash of an alert's fingerprint, which can be any text. If the sender gives
 // none, the labels identify the alert, as they do in Alertmanager.
 func fingerprint(alert gjson.Result) uint64 {
-	sum := sha256.Sum256([]byte(cmp.Or(text(alert.Get("fingerprint")), alert.Get("labels").Raw)))
-	return binary.BigEndian.Uint64(sum[:])
+	return parley.Fingerprint(cmp.Or(text(alert.Get("fingerprint")), alert.Get("labels").Raw))
 }
 
 // alertTime converts a time for parley.Alert. Alertmanager writes the year 1 for "none", which gives 0.

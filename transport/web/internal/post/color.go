@@ -4,6 +4,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"math"
+	"regexp"
 	"strings"
 
 	"github.com/tidwall/gjson"
@@ -28,7 +29,15 @@ func alertOfColors(m gjson.Result) string {
 	note(m.Get("color").Str)      // old senders put the fields of an attachment into the message itself
 	for a := range each(m.Get("attachments")) {
 		note(a.Get("color").Str)
+		if isCard(a) {
+			noteCardColors(a, note, 0)
+		}
 	}
+	if isCard(m) {
+		noteCardColors(m, note, 0)
+	}
+	noteCardColors(m.Get("cards"), note, 0) // Google Chat
+	noteCardColors(m.Get("cardsV2"), note, 0)
 	for embed := range values(m.Get("embeds")) { // Discord
 		if color := embed.Get("color"); color.Exists() {
 			note(fmt.Sprintf("%06x", color.Int()))
@@ -43,13 +52,35 @@ func alertOfColors(m gjson.Result) string {
 	return ""
 }
 
-// alertOfColor returns firing for a red colour, resolved for a green one, and else "". The colour is one
-// of Slack's names, or three or six hexadecimal digits with an optional #.
+// cardColors maps the colours and styles of Adaptive Cards to Slack's names. The others are decoration.
+var cardColors = map[string]string{"attention": "danger", "warning": "warning", "good": "good"}
+
+// fontColor matches the HTML tag with which Google Chat colours a text.
+var fontColor = regexp.MustCompile(`<font color=["']?(#?\w+)`)
+
+// noteCardColors calls note for the colours in a card.
+func noteCardColors(v gjson.Result, note func(color string), depth int) {
+	for _, match := range fontColor.FindAllStringSubmatch(v.Str, maxFields) {
+		note(match[1])
+	}
+	if v.Type != gjson.JSON || depth >= maxDepth {
+		return
+	}
+	for key, value := range v.ForEach {
+		if key.Str == "style" || key.Str == "color" {
+			note(cardColors[lower(value)])
+		}
+		noteCardColors(value, note, depth+1)
+	}
+}
+
+// alertOfColor returns firing for a red colour, resolved for a green one, and else "". The colour is a
+// name, or three or six hexadecimal digits with an optional #.
 func alertOfColor(color string) string {
 	switch color {
-	case "danger":
+	case "danger", "red":
 		return parley.AlertFiring
-	case "good":
+	case "good", "green":
 		return parley.AlertResolved
 	}
 	digits := []byte(strings.TrimPrefix(color, "#"))

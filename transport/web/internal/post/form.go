@@ -28,7 +28,8 @@ type formField struct{ name, value string }
 
 // isMessageField reports whether a field of this name shows that its form is a message.
 func isMessageField(name string) bool {
-	return textFields[name] || titleFields[name] || isPayload(name) || name == "blocks" || name == "attachments"
+	return textFields[name] || titleFields[name] || isPayload(name) ||
+		slices.Contains([]string{"blocks", "attachments", "event_action", "dedup_key"}, name)
 }
 
 // isPayload reports whether Slack or Discord expect JSON in a field of this name.

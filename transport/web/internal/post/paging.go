@@ -11,20 +11,24 @@ import (
 
 // Paging says what a request wants to page for. The zero value pages for nothing.
 type Paging struct {
-	priority   bool     // the priority marks this very post as urgent
-	all        bool     // the URL asks to page for any severity
-	severities []string // the URL asks to page for these, in lower case
+	all        bool     // it pages for any severity, unless the URL narrows that
+	never      bool     // the URL forbids paging
+	severities []string // the URL asks to page only for these, in lower case
 }
 
 // ParsePaging reads the parameter "urgent" of a URL, and ntfy's parameter "priority". The former is
 // empty, a truth value, or a comma-separated list of severities.
-func ParsePaging(query url.Values, header http.Header) Paging {
-	p := Paging{priority: isUrgentPriority(parameter(query, header, "priority", "prio", "p"))}
+//
+// An urgent webhook pages without being asked, because many senders lose the query of a URL.
+func ParsePaging(query url.Values, header http.Header, urgentWebhook bool) Paging {
+	p := Paging{all: urgentWebhook || isUrgentPriority(parameter(query, header, "priority", "prio", "p"))}
 	for _, value := range query["urgent"] {
 		switch on, known := parley.ParseFlag(value); {
 		case on, value == "":
 			p.all = true
-		case !known:
+		case known:
+			p.never = true
+		default:
 			p.severities = append(p.severities, strings.FieldsFunc(strings.ToLower(value), isSeparator)...)
 		}
 	}
@@ -41,15 +45,17 @@ func isSeparator(r rune) bool { return r == ',' || r == ' ' }
 
 // pagesForSeverity reports whether a firing alert with this severity label pages.
 func (p Paging) pagesForSeverity(severity string) bool {
-	if len(p.severities) > 0 {
-		return slices.Contains(p.severities, strings.ToLower(severity))
-	}
-	return p.all || p.priority
+	return p.pages() && (len(p.severities) == 0 || slices.Contains(p.severities, strings.ToLower(severity)))
 }
 
-// pagesForMessage reports whether a post without a list of alerts pages. alert is its value for
-// parley.AttrAlert. Such a post has no severity, so any that the URL names applies. A sender uses one
-// URL for bad news and for the all-clear, so the URL does not page for the latter.
-func (p Paging) pagesForMessage(alert string) bool {
-	return p.priority || (p.all || len(p.severities) > 0) && alert != parley.AlertResolved
+// pages reports whether a firing alert in any format but Alertmanager's pages. Severities do not filter
+// those: in PagerDuty's format, Alertmanager calls even a critical alert "error".
+func (p Paging) pages() bool { return !p.never && (p.all || len(p.severities) > 0) }
+
+// firingState returns the state of an alert that fires.
+func firingState(pages bool) parley.AlertState {
+	if pages {
+		return parley.AlertStateUrgent
+	}
+	return parley.AlertStateFiring
 }

@@ -1,6 +1,6 @@
 // Package post parses what webhook senders and bots post, and converts it to the text of a message in
-// the syntax of package markup. It knows the formats of Slack, Alertmanager, Discord, Teams and ntfy, and
-// shows any other JSON or form field by field.
+// the syntax of package markup. It knows the formats of Slack, Alertmanager, PagerDuty, Uptime Kuma,
+// Discord, Teams and ntfy, and shows any other JSON or form field by field.
 //
 // Most senders never retry a refused post, so parsing is lenient: a value of an unexpected type is shown
 // like an unknown field.
@@ -25,12 +25,11 @@ import (
 
 // Post is a parsed request of a webhook sender or a bot.
 type Post struct {
-	Text   string // valid UTF-8; "" if there is nothing to show
-	Whole  string // the full text if Text is truncated, else ""
-	Name   string // the sender's display name: one line of at most maxName bytes, or ""
-	Alert  string // the value for parley.AttrAlert, or ""
-	Urgent bool   // the sender asks to page
-	Files  []File // at most MaxFiles
+	Text  string // valid UTF-8; "" if there is nothing to show
+	Whole string // the full text if Text is truncated, else ""
+	Name  string // the sender's display name: one line of at most maxName bytes, or ""
+	Alert string // the value for parley.AttrAlert, or ""
+	Files []File // at most MaxFiles
 
 	// Fields of Slack's methods for bots.
 	Channel, Thread, TS string
@@ -43,9 +42,14 @@ type Post struct {
 	// ForNtfy is true if the post names a topic, as ntfy's JSON does.
 	ForNtfy bool
 
-	// Fields that only Alertmanager's format has.
-	Group  string         // the same for all posts about one group of alerts
 	Alerts []parley.Alert // at most parley.MaxAlerts
+	Group  uint64         // as in parley.Post
+	Event  Event
+}
+
+// Urgent reports whether one of the post's alerts should page.
+func (p *Post) Urgent() bool {
+	return slices.ContainsFunc(p.Alerts, func(a parley.Alert) bool { return a.State == parley.AlertStateUrgent })
 }
 
 // File is a file that a post contains.
@@ -68,9 +72,26 @@ type Options struct {
 	ContentType string
 	MaxText     int    // a text of more bytes is truncated
 	Webhook     bool   // plain text and unknown fields are shown; in Slack's API, those fields are options
-	Token       string // the sender's credential, which must not appear in the text
+	Token       string // the sender's credential, which must not appear in a text or title
 	Parameters  Parameters
 	Paging      Paging
+}
+
+// redact removes the token from a text. Some senders report the URL that they post to.
+func (o Options) redact(text string) string {
+	if o.Token == "" {
+		return text
+	}
+	return strings.ReplaceAll(text, o.Token, "TOKEN")
+}
+
+// title returns a text as the title of a parley.Alert. It redacts first, or a part of the token could stay.
+func (o Options) title(text string) string {
+	text = strings.ToValidUTF8(strings.TrimSpace(o.redact(text)), "\ufffd")
+	if len(text) > parley.MaxAlertTitle {
+		return prefix(text, parley.MaxAlertTitle-len("…")) + "…"
+	}
+	return text
 }
 
 const (
@@ -78,9 +99,6 @@ const (
 	maxTitle = 1000 // of an Upload
 	// maxFields is how many labels of an alert, or severities of a URL, are compared with others.
 	maxFields = 64
-	// maxAlertText limits the text of a group of alerts, in bytes, so that it fits into one frame
-	// together with parley.AttrAlerts.
-	maxAlertText = 64 << 10
 	// warningSpace is the bytes left free for the line by which the cluster says that it could not page.
 	warningSpace = 128
 )
@@ -95,22 +113,29 @@ func Parse(body []byte, o Options) (Post, error) {
 	if p.Files, err = appendEncodedFiles(p.Files, m); err != nil {
 		return Post{}, err
 	}
-	p.readArguments(m)
+	m = unwrapHeartbeat(m)
+	p.readArguments(m, o)
 	w := writer{onlyTexts: !o.Webhook}
 	w.beforeBody(o.Parameters)
-	if group := m.Get("groupKey"); group.Exists() && m.Get("alerts").IsArray() {
-		p.Group = m.Get("receiver").String() + "\x00" + group.String()
-		p.Alert = w.alerts(m)
-		p.Alerts = listAlerts(m, o.Paging)
-		p.Urgent = slices.ContainsFunc(p.Alerts, func(a parley.Alert) bool { return a.State == parley.AlertStateUrgent })
+	keyless := false
+	switch {
+	case isGroup(m):
+		p.readGroup(&w, m, o)
 		p.LikeSlack = false
-		o.MaxText = min(o.MaxText, maxAlertText)
-	} else {
+	case o.Webhook && actionOf(m) != "":
+		before := w.Len()
+		if err := p.readEvent(&w, m, o); err != nil || w.Len() == before {
+			return p, err
+		}
+	case o.Webhook && isHeartbeat(m):
+		p.readHeartbeat(&w, m, o)
+	default:
+		keyless = true
 		w.message(m)
-		p.Alert = alertOfColors(m)
 		p.ForNtfy = m.Get("topic").Exists()
-		// Gotify has a priority too, but its 5 is the usual one.
-		p.Urgent = o.Paging.pagesForMessage(p.Alert) || p.ForNtfy && isUrgentPriority(text(m.Get("priority")))
+		if p.ForNtfy && isUrgentPriority(text(m.Get("priority"))) { // Gotify has a priority too, but its 5 is the usual one
+			o.Paging.all = true
+		}
 	}
 	w.afterBody(o.Parameters)
 	if len(p.Uploads) > 0 && !o.Webhook {
@@ -119,21 +144,20 @@ func Parse(body []byte, o Options) (Post, error) {
 	if w.Len() == 0 && len(p.Files) > 0 {
 		w.line(escape(p.Files[0].Name))
 	}
-	if p.Urgent {
+	if o.Paging.pages() {
 		o.MaxText -= min(warningSpace, o.MaxText/4)
 	}
-	slack := w.String()
-	if o.Token != "" { // some senders report the URL that they post to
-		slack = strings.ReplaceAll(slack, o.Token, "TOKEN")
+	p.Text, p.Whole = finish(o.redact(w.String()), o.MaxText, m.Get("link_names").Bool() || m.Get("parse").Str == "full")
+	if keyless {
+		p.readKeyless(m, o)
 	}
-	p.Text, p.Whole = finish(slack, o.MaxText, m.Get("link_names").Bool() || m.Get("parse").Str == "full")
 	return p, nil
 }
 
 // readArguments reads the fields that say where a message goes, and in whose name.
-func (p *Post) readArguments(m gjson.Result) {
+func (p *Post) readArguments(m gjson.Result, o Options) {
 	isBlank := func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }
-	p.Name = strings.Join(strings.FieldsFunc(prefix(m.Get("username").String(), maxName), isBlank), " ")
+	p.Name = strings.Join(strings.FieldsFunc(prefix(o.redact(m.Get("username").String()), maxName), isBlank), " ")
 	p.Channel = cmp.Or(m.Get("channel").String(), m.Get("channel_id").String(), m.Get("channels").String())
 	p.Thread = m.Get("thread_ts").String()
 	p.TS = m.Get("ts").String()

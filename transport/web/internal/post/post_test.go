@@ -37,9 +37,14 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
 		const limit = 300
-		p, _ := Parse(body, Options{MaxText: limit, Webhook: true})
-		if a := parley.MakeAttributes(map[string]string{parley.AttrName: p.Name, parley.AttrAlerts: parley.FormatAlerts(p.Alerts)}); len(p.Text) > limit || !utf8.ValidString(p.Text) || !a.Valid() {
+		p, _ := Parse(body, Options{MaxText: limit, Webhook: true, Paging: Paging{all: true}})
+		if a := parley.MakeAttributes(map[string]string{parley.AttrName: p.Name}); len(p.Text) > limit || !utf8.ValidString(p.Text) || !a.Valid() {
 			t.Errorf("%#v", p)
+		}
+		for _, a := range p.Alerts {
+			if len(a.Title) > parley.MaxAlertTitle || len(a.Mentions) > parley.MaxAlertMentions || !utf8.ValidString(a.Title+a.Mentions) {
+				t.Errorf("%#v", a)
+			}
 		}
 	})
 }

@@ -284,3 +284,13 @@ func text(v gjson.Result) string {
 	}
 	return v.String()
 }
+
+// firstText returns the first text that v has at one of these paths, or "".
+func firstText(v gjson.Result, paths ...string) string {
+	for _, path := range paths {
+		if s := text(v.Get(path)); s != "" {
+			return s
+		}
+	}
+	return ""
+}
