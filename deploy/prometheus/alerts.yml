@@ -79,3 +79,10 @@ groups:
         annotations:
           summary: The node at {{ $labels.instance }} refuses client connections, because a limit is reached.
           runbook: /usr/share/doc/parley/docs/operations.md#connections-refused
+      - alert: ParleyNobodyPaged
+        # Send this one to a receiver other than Parley.
+        expr: sum(increase(parley_webhook_posts_unreachable_total[1h])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Within the last hour, an alert should have paged, but notified nobody.
+          runbook: /usr/share/doc/parley/docs/operations.md#nobody-paged

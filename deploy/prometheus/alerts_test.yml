@@ -74,3 +74,18 @@ tests:
             exp_annotations:
               summary: The certificate for clients at n2 expires in 1d 0h 0m 0s.
               runbook: /usr/share/doc/parley/docs/operations.md#certificates
+  - name: one post reaches nobody in minute 11
+    interval: 1m
+    input_series:
+      - {series: 'parley_webhook_posts_unreachable_total{instance="n1"}', values: 0x10 1x70}
+      - {series: 'parley_webhook_posts_unreachable_total{instance="n2"}', values: 3x5 0x75} # restarted
+    alert_rule_test:
+      - {alertname: ParleyNobodyPaged, eval_time: 10m}
+      - alertname: ParleyNobodyPaged
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: Within the last hour, an alert should have paged, but notified nobody.
+              runbook: /usr/share/doc/parley/docs/operations.md#nobody-paged
+      - {alertname: ParleyNobodyPaged, eval_time: 74m}
