@@ -346,6 +346,7 @@ func (n *Node) start() {
 	n.background(func() { n.runDuties(ctx) })
 	n.background(func() { n.sendNotifications(ctx) })
 	n.background(func() { n.push.ProbeDetours(ctx) })
+	n.background(func() { n.push.WarnWhileCutOff(ctx, n.cfg.Name, n.pushContact) })
 	n.background(func() { n.watchLeader(ctx) })
 	n.background(func() { n.housekeeping(ctx) })
 	n.background(func() { n.runProbes(ctx) })

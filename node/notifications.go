@@ -6,6 +6,7 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
+	"github.com/parley-chat/parley/internal/name"
 	"github.com/parley-chat/parley/internal/pause"
 	"github.com/parley-chat/parley/node/internal/push"
 )
@@ -18,7 +19,7 @@ func (n *Node) newPushSender() *push.Sender {
 		Logger:  n.log,
 		Metrics: n.metrics.reg,
 		Peers: func() []string {
-			return slices.DeleteFunc(n.peerNames(), func(name string) bool { return !n.connected(name) })
+			return slices.DeleteFunc(n.peerNames(), func(peer string) bool { return !n.connected(peer) })
 		},
 		Call: func(ctx context.Context, peer string, body []byte) ([]byte, error) {
 			return n.cfg.Network.Peer(peer).Call(ctx, callPush, body)
@@ -56,4 +57,21 @@ func (n *Node) sendNotificationsInTerm(ctx context.Context, l *leadership, term 
 		}
 		return n.proposer.admin(ctx, func(b *fsm.Batch) { b.AddProgress(p) })
 	})
+}
+
+// pushContact says whether this node should warn that it cannot page. With a relay, it knows that a leader
+// does that. After its removal, paging is no longer its task.
+func (n *Node) pushContact() push.Contact {
+	leader := n.leader.Load()
+	contact := push.Contact{HasLeader: leader.ID != ""}
+	if n.CutOff() && !n.removed() {
+		contact.CutOffFor = leader.Missing
+	}
+	return contact
+}
+
+// NoteRefusedPost records that a gateway has refused or redirected the post of an authenticated webhook, because
+// no majority has answered. If the post would have paged, and this node stays cut off, it warns whoever is on call.
+func (n *Node) NoteRefusedPost(room string, webhook parley.TokenID, post parley.Post) {
+	n.push.NoteRefusedPost(fsm.Webhook{Room: name.Key(room), Token: webhook}, post)
 }

@@ -92,7 +92,7 @@ const show = push => worker.registration.showNotification(push.title, {
   data: push,
   icon: '/mark.png',
   requireInteraction: push.urgent || push.reset,
-  actions: push.urgent ? [{ action: 'confirm', title: 'Confirm' }] : [],
+  actions: push.urgent && push.conversation ? [{ action: 'confirm', title: 'Confirm' }] : [],
 });
 
 worker.addEventListener('notificationclick', event => {

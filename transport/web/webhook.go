@@ -258,9 +258,13 @@ func (p *postRequest) sendPost(to string, attributes map[string]string) (id stri
 	if len(p.post.Alerts) == 0 || !name.IsRoom(p.id.User) {
 		return p.run(message)
 	}
-	return p.run(parley.Post{
+	id, err = p.run(parley.Post{
 		Message: message, Alerts: p.post.Alerts, Group: p.post.Group, SkipUnknown: p.post.Event.Action == post.Resolve,
 	})
+	if err != nil && isNodeFailure(toError(err)) {
+		p.noteRefusal()
+	}
+	return id, err
 }
 
 // attributes returns the attributes that all messages of a post have. re is as for send.

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"context"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -19,6 +20,8 @@ type Failover interface {
 	CutOff() bool
 	// RedirectTargets returns the client addresses of the other nodes, as host:port.
 	RedirectTargets() []string
+	// NoteRefusedPost tells the node that no majority has answered for the post of a webhook that has logged in.
+	NoteRefusedPost(room string, webhook parley.TokenID, post parley.Post)
 }
 
 // redirectedParameter marks the URL of a post that was redirected, so that it is not redirected again.
@@ -37,9 +40,30 @@ func (p *postRequest) refuseIfCutOff() error {
 	if node := p.g.cfg.Failover; node == nil || !isAlertmanager(p.r) || !node.CutOff() {
 		return nil
 	}
+	if p.loginOnce() && p.id.Urgent && p.read(maxPost) == nil {
+		p.noteRefusal()
+	}
 	// If a large body stayed unread, the sender would see a broken connection instead of the answer.
 	_, _ = io.CopyN(io.Discard, p.r.Body, maxPost) // the post is refused in any case
 	return errCutOff
+}
+
+// loginOnce logs in if this node knows the token of the URL. Unlike login, it does not wait for a leader.
+func (p *postRequest) loginOnce() bool {
+	ctx, cancel := context.WithTimeout(p.context(), p.g.cfg.RequestTimeout)
+	defer cancel()
+	p.token = p.r.PathValue("token")
+	var err error
+	p.svc, p.id, err = p.g.cfg.Login(ctx, parley.Credentials{Token: parley.Secret(p.token), Address: p.address()})
+	return err == nil
+}
+
+// noteRefusal tells the node of a post that should page, and has not reached a majority.
+func (p *postRequest) noteRefusal() {
+	if node := p.g.cfg.Failover; node != nil && p.id.Urgent && p.post.Urgent() && p.post.Text != "" {
+		_, hash, _ := parley.ParseToken(parley.Secret(p.token)) // the login has checked it
+		node.NoteRefusedPost(p.id.Room, hash.ID(), parley.Post{Message: parley.Send{Body: p.post.Text}, Alerts: p.post.Alerts})
+	}
 }
 
 // refuseHook answers a post that has failed. If another node may do better, it leads the sender there.

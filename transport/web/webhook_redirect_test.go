@@ -18,6 +18,7 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client/parleytest"
 	"github.com/parley-chat/parley/internal/pause"
+	"github.com/parley-chat/parley/transport/rpc"
 )
 
 const alertmanagerAgent = "Alertmanager/0.25.0"
@@ -25,14 +26,19 @@ const alertmanagerAgent = "Alertmanager/0.25.0"
 type fakeFailover struct {
 	cutOff  bool
 	targets []string
+	refused chan parley.TokenID
 }
 
 func (f fakeFailover) CutOff() bool              { return f.cutOff }
 func (f fakeFailover) RedirectTargets() []string { return f.targets }
 
+func (f fakeFailover) NoteRefusedPost(_ string, webhook parley.TokenID, _ parley.Post) {
+	f.refused <- webhook
+}
+
 // newFailoverRoom is newRoom at the node n1:3000, whose peer is n2:3000. Its client follows no redirects.
 func newFailoverRoom(t *testing.T, cutOff bool) (w *world, hook string) {
-	w, hook, _ = newRoomWith(t, Config{Address: "n1:3000", Failover: fakeFailover{cutOff, []string{"n2:3000"}}})
+	w, hook, _ = newRoomWith(t, Config{Address: "n1:3000", Failover: fakeFailover{cutOff: cutOff, targets: []string{"n2:3000"}}})
 	w.client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return w, hook
 }
@@ -50,6 +56,50 @@ func TestCutOffNodeRedirectsAlertmanagerOnce(t *testing.T) {
 		t.Errorf("the second answer is %s, and closes the connection: %v", r.Status, r.Close)
 	}
 	w.post(hook, "other senders wait for a leader", "Host", "n1:3000")
+}
+
+func TestNodeLearnsOfRefusedPostsThatShouldPage(t *testing.T) {
+	t.Parallel()
+	node := fakeFailover{cutOff: true, targets: []string{"n2:3000"}, refused: make(chan parley.TokenID, 1)}
+	w, ordinary, own := newRoom(t)
+	// The world's own gateway would wait a minute for a leader.
+	calls := rpc.New(rpc.Config{Service: w.auth.Anonymous, Login: w.auth.Login, CommandTimeout: 100 * time.Millisecond})
+	defer calls.Close()
+	g := New(Config{Calls: calls, Login: w.auth.Login, Cluster: w.fake, Nodes: node.RedirectTargets, Address: "n1:3000", Failover: node})
+	defer g.Close()
+	server := httptest.NewUnstartedServer(g.server.Handler)
+	server.Config.ConnContext = connContext
+	server.Start()
+	defer server.Close()
+	w.addr = server.Listener.Addr().String()
+	w.client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+
+	urgent := w.issue(parley.Token{Scope: parley.ScopeSend, Room: "#ops", Urgent: true})
+	_, hash, _ := parley.ParseToken(parley.Secret(urgent))
+	forged, _ := parley.NewToken("#ops")
+	w.fake.OnStart(func(parley.Request) parleytest.Fault {
+		return parleytest.Fault{Err: parley.Errorf(parley.CodeNoQuorum, "there is no leader")}
+	})
+	for i, c := range []struct {
+		hook, agent, state string
+		status             int
+		noted              bool
+	}{
+		{urgent, alertmanagerAgent, "firing", 307, true},
+		{urgent + "?redirected", alertmanagerAgent, "firing", 503, true},
+		{urgent, "curl/8", "firing", 503, true},
+		{urgent, alertmanagerAgent, "resolved", 307, false},
+		{urgent + "?urgent=critical", alertmanagerAgent, "firing", 307, false},
+		{ordinary + "?urgent", alertmanagerAgent, "firing", 307, false},
+		{own + "?urgent", alertmanagerAgent, "firing", 307, false},
+		{string(forged) + "?urgent", alertmanagerAgent, "firing", 307, false},
+	} {
+		r, _ := w.do("POST", "/hooks/"+c.hook, alertGroup(c.state, "warning", "", "a"), "Host", "n1:3000", "User-Agent", c.agent)
+		noted := len(node.refused) > 0
+		if noted && <-node.refused != hash.ID() || noted != c.noted || r.StatusCode != c.status {
+			t.Errorf("case %d: the answer is %s, and the node was told: %t", i, r.Status, noted)
+		}
+	}
 }
 
 func TestPostWaitsForAnElection(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"github.com/parley-chat/parley/fsm"
 )
 
-// job describes one request to a push service, so that any node can make it. It has only IDs and
+// job describes one request to a push service, so that any node can make it. It has only IDs, names and
 // numbers. The node takes the URL and the text from its own state, and checks the policy itself.
 type job struct {
 	Kind    jobKind `json:"kind"`
@@ -26,6 +26,8 @@ type job struct {
 	Reminder int              `json:"reminder,omitempty"`
 	More     int              `json:"more,omitempty"`
 	Alerts   bool             `json:"alerts,omitempty"`
+
+	Warning cutOffWarning `json:"warning,omitzero"`
 }
 
 type jobKind string
@@ -34,6 +36,7 @@ const (
 	jobNotify   jobKind = "notify"   // notify of a message
 	jobWithdraw jobKind = "withdraw" // withdraw a reminder
 	jobReset    jobKind = "reset"    // announce a password reset
+	jobCutOff   jobKind = "cutoff"   // warn that a node cannot page
 	jobTest     jobKind = "test"     // send a test notification
 	jobExempt   jobKind = "exempt"   // ask ntfy whether its rate limit applies to the node
 )
@@ -65,6 +68,8 @@ func (s *Sender) perform(ctx context.Context, j job) (answer, error) {
 		n = s.composeWithdrawal(j)
 	case jobReset:
 		n = s.composeReset(j.User)
+	case jobCutOff:
+		n = j.Warning.compose()
 	case jobTest:
 		n = &Notification{Title: "Test", Body: "This device gets the notifications of Parley.", Renotify: true}
 	case jobExempt:

@@ -13,7 +13,8 @@
 // Urgent messages and alerts do not wait for that. When one has changed, or a push service has answered for
 // one, it takes an early step, which does only what concerns them.
 //
-// It also notifies the devices of a user before a password reset removes them (reset.go).
+// It also notifies the devices of a user before a password reset removes them (reset.go). Only the
+// warnings of a node that is cut off need no leader (cutoff.go).
 //
 // Delivery is at least once. Nothing is sent before its pending delivery is replicated, and that
 // stays until the push service has answered. So a new leader loses no notification, and repeats
@@ -78,6 +79,7 @@ type Sender struct {
 	detours   detours
 	throttles throttles
 	tests     testLimiter
+	refused   refusedPosts
 }
 
 // New returns a Sender. It does nothing before Run.
@@ -85,6 +87,7 @@ func New(cfg Config) *Sender {
 	s := &Sender{Config: cfg, client: newClient(cfg.transport)}
 	s.outages.byService = make(map[string]outage)
 	s.detours.byService = make(map[string]detour)
+	s.refused.webhooks = make(map[fsm.Webhook]bool)
 	s.outages.logLimit.PerMinute = 10
 	s.outcomes = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "parley_push_notifications_total",

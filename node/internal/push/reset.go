@@ -58,22 +58,25 @@ func (s *Sender) announceReset(ctx context.Context, r fsm.BegunReset) {
 	defer cancel()
 	var posts sync.WaitGroup
 	for _, item := range r.Devices {
-		device, _ := parley.ParseDevice(item.Value)
-		service := s.serviceOf(device)
-		if service == "" {
-			continue
-		}
-		posts.Go(func() {
-			a := s.postUntilAnswered(ctx, service, device, s.newJob(jobReset, r.User, item))
-			if a.accepted() {
-				s.count(sent)
-				return
-			}
-			s.count(lost)
-			s.warn("cannot notify a device of a password reset", "user", r.User, "service", service, "status", a.Text)
-		})
+		posts.Go(func() { s.notifyDirectly(ctx, item, s.newJob(jobReset, r.User, item)) })
 	}
 	posts.Wait()
+}
+
+// notifyDirectly sends a notification that has no pending delivery, and retries it until ctx ends.
+func (s *Sender) notifyDirectly(ctx context.Context, item fsm.Item, j job) {
+	device, _ := parley.ParseDevice(item.Value)
+	service := s.serviceOf(device)
+	if service == "" {
+		return
+	}
+	a := s.postUntilAnswered(ctx, service, device, j)
+	if a.accepted() {
+		s.count(sent)
+		return
+	}
+	s.count(lost)
+	s.warn("cannot notify a device", "kind", j.Kind, "user", j.User, "service", service, "status", a.Text)
 }
 
 // composeReset returns the notification of a user's password reset, or nil if none waits for it.
