@@ -86,7 +86,7 @@ mutants: ## mutation testing: check that a test catches each mutant; MUTANT=name
 ##@ Tests with third-party programs
 
 .PHONY: senders
-senders: ## the real Alertmanager, slack-go, shoutrrr, Apprise, borgmatic and ZFS post to a cluster; needs Debian 12
+senders: ## the real Alertmanager, Gatus, Netdata, Zabbix, Apprise and others post to a cluster; needs Debian 12
 	cd test/senders && ./build.sh && $(GO) test -mod=mod -count=1 -v .
 
 .PHONY: login-zitadel

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -18,11 +17,6 @@ import (
 func TestDocumentedURLs(t *testing.T) {
 	r := newRoom(t)
 	dir := t.TempDir()
-	write := func(name, content string) string {
-		path := filepath.Join(dir, name)
-		check(t, os.WriteFile(path, []byte(content), 0o600))
-		return path
-	}
 	run := func(command ...string) error {
 		cmd := exec.Command(command[0], command[1:]...)
 		cmd.Env = append(os.Environ(), "HOME="+dir)
@@ -31,7 +25,8 @@ func TestDocumentedURLs(t *testing.T) {
 		}
 		return nil
 	}
-	const title, text = "Backup", "db1 has failed"
+	const title = "Backup"
+	text := "db0 has failed"
 	seen := 0
 	// shown checks that there are n new messages, the first with the title and the text, and returns the last.
 	shown := func(sender string, n int) parley.Message {
@@ -41,12 +36,14 @@ func TestDocumentedURLs(t *testing.T) {
 		if len(fresh) != n || !strings.HasPrefix(fresh[0].Body, "*"+title+"*\n"+text) {
 			t.Fatalf("%s: want %d messages, got %+v", sender, n, fresh)
 		}
+		text = fmt.Sprintf("db%d has failed", seen) // the same text would be the same alert
 		return fresh[n-1]
 	}
-	log := write("job.log", text)
+	const logText = "exit status 2"
+	log := writeFile(t, "job.log", logText)
 
 	check(t, run("apprise", "--title", title, "--body", text, "--attach", log, r.documentedURL("Apprise")))
-	r.wantFile(shown("Apprise", 2), "job.log", text)
+	r.wantFile(shown("Apprise", 2), "job.log", logText)
 
 	// The clients of ntfy and Gotify read the answer, too.
 	path := r.Nodes()[0].Client + "/hooks/" + r.token
@@ -57,10 +54,10 @@ func TestDocumentedURLs(t *testing.T) {
 		shown(url, 1)
 	}
 
-	config := write("borgmatic.yaml", fmt.Sprintf(`
+	config := writeFile(t, "borgmatic.yaml", fmt.Sprintf(`
 location: {source_directories: [%[1]q], repositories: ["%[1]s/missing"]}
 hooks:
-  ntfy: {server: %q, topic: backups, fail: {title: %s, message: %s, priority: urgent}}
+  ntfy: {server: %q, topic: backups, fail: {title: %s, message: %s}}
 `, dir, r.documentedURL("borgmatic"), title, text))
 	if run("borgmatic", "--config", config, "create") == nil {
 		t.Error("borgmatic has made a backup without a repository")
@@ -71,7 +68,7 @@ hooks:
 
 	zed := func(url string) error {
 		const script = `. "$0"; ZED_SLACK_WEBHOOK_URL=$1; zed_notify_slack_webhook "$2" "$3"`
-		return run("sh", "-c", script, built(t, "zed-functions.sh"), url, title, log)
+		return run("sh", "-c", script, built(t, "zed-functions.sh"), url, title, writeFile(t, "note", text))
 	}
 	check(t, zed(r.documentedURL("ZFS")))
 	shown("ZFS", 1)

@@ -87,7 +87,7 @@ func TestAlertChangesInPlace(t *testing.T) {
 }
 
 // TestAnOutagePagesOnce follows one outage from its first post to its end. The leader is killed after it
-// has stored the first post, before Alertmanager has the answer, and again after the confirmation.
+// has stored the first post, before Alertmanager has the answer, after the confirmation, and at the last recovery.
 // Alertmanager repeats its post every two seconds, and is killed once, too. It runs with the
 // configuration from the docs.
 func TestAnOutagePagesOnce(t *testing.T) {
@@ -129,6 +129,9 @@ func TestAnOutagePagesOnce(t *testing.T) {
 	am.kill()
 	am.start()
 	pagesAfterRepeats("after kill -9 of Alertmanager", 1)
+	if got := r.outcome(page.ID); got != parley.UrgentConfirmed {
+		t.Errorf("the first urgent message is %v", got)
+	}
 
 	outage[0].EndsAt = time.Now()
 	am.post(outage)
@@ -140,31 +143,33 @@ func TestAnOutagePagesOnce(t *testing.T) {
 	outage[0].StartsAt, outage[0].EndsAt = time.Now(), time.Now().Add(time.Hour)
 	next := pagesAfterRepeats("after a warning and the next outage", 2)[1]
 	outage[0].EndsAt = time.Now()
+	r.victim.Store(r.leader())
 	am.post(outage)
 	wait.Until(t, "the end of the outage stops the paging", func() bool { return r.outcome(next.ID) == parley.UrgentResolved })
-	if got := r.outcome(page.ID); got != parley.UrgentConfirmed {
-		t.Errorf("the first urgent message is %v", got)
-	}
 }
 
-// documentedConfig returns the configuration of Alertmanager in docs/integrations.md, with the room's webhook
-// and with seconds instead of minutes. It enables the setting that only newer versions have.
-func (r *room) documentedConfig() string {
+// documentedFile returns the block of docs/integrations.md whose first line is a comment with this name. It
+// has the URL of the room's webhook.
+func (r *room) documentedFile(name string) string {
 	page, err := os.ReadFile("../../docs/integrations.md")
 	check(r.t, err)
-	const start = "# alertmanager.yml\n"
-	_, config, found := strings.Cut(string(page), start)
+	_, block, found := strings.Cut(string(page), "# "+name+"\n")
 	if !found {
-		r.t.Fatalf("docs/integrations.md lacks %q", start)
+		r.t.Fatalf("docs/integrations.md lacks %q", name)
 	}
-	config, _, _ = strings.Cut(config, "```")
+	block, _, _ = strings.Cut(block, "```")
+	return strings.ReplaceAll(block, "http://parley:3000/hooks/TOKEN", r.hook())
+}
+
+// documentedConfig returns the configuration of Alertmanager in the docs, with seconds instead of minutes.
+// It enables the setting that only newer versions have.
+func (r *room) documentedConfig() string {
 	return strings.NewReplacer(
-		"http://parley:3000/hooks/TOKEN", r.hook(),
 		"# timeout:", "timeout:",
 		"group_wait: 30s", "group_wait: 0s",
 		"group_interval: 1m", "group_interval: 1s",
 		"repeat_interval: 30m", "repeat_interval: 2s",
-	).Replace(config)
+	).Replace(r.documentedFile("alertmanager.yml"))
 }
 
 // outcome returns the state of an urgent message, as its report has it.
@@ -217,13 +222,26 @@ func check(t *testing.T, err error) {
 	}
 }
 
+func freePort(t *testing.T) int {
+	port, err := local.FreePort("127.0.0.1", nil)
+	check(t, err)
+	return port
+}
+
+// writeFile writes a file into a new directory, and returns its path.
+func writeFile(t *testing.T, name, content string) string {
+	path := filepath.Join(t.TempDir(), name)
+	check(t, os.WriteFile(path, []byte(content), 0o600))
+	return path
+}
+
 // room is a cluster with the room #ops, and a webhook for it.
 type room struct {
 	*local.Cluster
 	t      *testing.T
 	client *client.Client
 	token  string
-	victim atomic.Pointer[local.Node] // killed after the next post is stored, before Alertmanager gets the response
+	victim atomic.Pointer[local.Node] // killed after the next post is stored, before its sender gets the response
 }
 
 func newRoom(t *testing.T) *room {
@@ -260,13 +278,14 @@ func built(t *testing.T, name string) string {
 	return path
 }
 
+// history returns the messages of the room, without the notices of the cluster.
 func (r *room) history(asSent bool) (all []parley.Message) {
 	for q := (parley.History{Of: "#ops", After: 1, AsSent: asSent}); ; q.After = all[len(all)-1].ID {
 		page, err := parley.Ask(r.t.Context(), r.client, q)
 		check(r.t, err)
 		all = append(all, page.Messages...)
 		if !page.More {
-			return all
+			return slices.DeleteFunc(all, func(m parley.Message) bool { return m.Attributes.IsSystem() })
 		}
 	}
 }
@@ -340,10 +359,10 @@ type alert struct {
 	EndsAt   time.Time         `json:"endsAt,omitzero"`
 }
 
-// startAlertmanager starts Alertmanager with one receiver. In receiver, %q stands for the webhook's URL.
+// startAlertmanager starts Alertmanager with one receiver that does not page. In it, %q stands for the webhook's URL.
 func (r *room) startAlertmanager(receiver string) *alertmanager {
 	const route = "route: {receiver: ops, group_by: [alertname], group_wait: 0s, group_interval: 1s}\n"
-	return r.runAlertmanager(route + fmt.Sprintf("receivers: [{name: ops, "+receiver+"}]", r.hook()))
+	return r.runAlertmanager(route + fmt.Sprintf("receivers: [{name: ops, "+receiver+"}]", r.hook()+"?urgent=no"))
 }
 
 // hook returns a URL of the room's webhook that reaches all nodes.
@@ -351,9 +370,7 @@ func (r *room) hook() string { return "http://" + r.balance() + "/hooks/" + r.to
 
 // runAlertmanager starts Alertmanager with a whole configuration.
 func (r *room) runAlertmanager(config string) *alertmanager {
-	port, err := local.FreePort("127.0.0.1", nil)
-	check(r.t, err)
-	am := &alertmanager{t: r.t, dir: r.t.TempDir(), address: fmt.Sprint("127.0.0.1:", port)}
+	am := &alertmanager{t: r.t, dir: r.t.TempDir(), address: fmt.Sprint("127.0.0.1:", freePort(r.t))}
 	check(r.t, os.WriteFile(filepath.Join(am.dir, "alertmanager.yml"), []byte(config), 0o600))
 	am.start()
 	r.t.Cleanup(am.kill)
