@@ -18,7 +18,7 @@ import (
 
 // followOutages checks that each of two outages pages once with this title, and ends with its recovery.
 // report makes a monitor announce the start or the end of an outage. Each time, the leader is killed after
-// it has stored the post, and the answer is lost, so the monitor has to retry.
+// it has stored the post, and the answer is lost, so that a monitor that retries posts twice.
 func (r *room) followOutages(title string, report func(outage int, down bool)) {
 	phone := r.addPhone()
 	for outage := 1; outage <= 2; outage++ {
