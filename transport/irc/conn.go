@@ -434,6 +434,9 @@ func (c *conn) do(cmd parley.Command) (parley.Result, error) {
 		// SetRole is idempotent, so send it again: then the user learns the reason for the refusal.
 		r, err = c.login.Load().session.Do(ctx, cmd)
 	}
+	if r.Warning != "" {
+		c.send(c.numeric("NOTICE", "Warning: "+stripLineBreaks(r.Warning)))
+	}
 	c.refusals.Count(err == nil && r.Code.Forbidden())
 	return r, err
 }

@@ -88,10 +88,8 @@ func (c *chat) RevokeToken(ctx context.Context, in *parleyv1.RevokeTokenRequest)
 			return nil, failure(ctx, err)
 		}
 	}
-	if _, err := c.g.do(ctx, cmd, nil); err != nil {
-		return nil, err
-	}
-	return &parleyv1.RevokeTokenResponse{}, nil
+	r, err := c.g.do(ctx, cmd, nil)
+	return &parleyv1.RevokeTokenResponse{Warning: r.Warning}, err
 }
 
 // GetTicket repeats the login that the interceptor has made, because only a login returns a ticket.
@@ -136,8 +134,8 @@ func (c *chat) SetProfile(ctx context.Context, in *parleyv1.SetProfileRequest) (
 	if in.Value == nil {
 		return nil, newStatus(parley.CodeBadRequest, `the field "value" is missing: give the new value, or "" to delete the item`)
 	}
-	_, err := c.g.do(ctx, parley.SetProfile{User: in.GetUser(), Item: in.GetKey(), Value: in.GetValue()}, in.GetOnce())
-	return &parleyv1.SetProfileResponse{}, err
+	r, err := c.g.do(ctx, parley.SetProfile{User: in.GetUser(), Item: in.GetKey(), Value: in.GetValue()}, in.GetOnce())
+	return &parleyv1.SetProfileResponse{Warning: r.Warning}, err
 }
 
 func (c *chat) GetProfile(ctx context.Context, in *parleyv1.GetProfileRequest) (*parleyv1.GetProfileResponse, error) {

@@ -84,8 +84,8 @@ func (c *chat) SetDisabled(ctx context.Context, in *parleyv1.SetDisabledRequest)
 	if in.Disabled == nil {
 		return nil, newStatus(parley.CodeBadRequest, `the field "disabled" is missing: give true to disable the user, or false to enable the user`)
 	}
-	_, err := c.g.do(ctx, parley.SetDisabled{User: in.GetUser(), Disabled: in.GetDisabled()}, in.GetOnce())
-	return &parleyv1.SetDisabledResponse{}, err
+	r, err := c.g.do(ctx, parley.SetDisabled{User: in.GetUser(), Disabled: in.GetDisabled()}, in.GetOnce())
+	return &parleyv1.SetDisabledResponse{Warning: r.Warning}, err
 }
 
 func (c *chat) EnableBrowserPush(ctx context.Context, _ *parleyv1.EnableBrowserPushRequest) (*parleyv1.EnableBrowserPushResponse, error) {

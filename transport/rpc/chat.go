@@ -31,10 +31,8 @@ func (c *chat) CreateUser(ctx context.Context, in *parleyv1.CreateUserRequest) (
 }
 
 func (c *chat) DeleteUser(ctx context.Context, in *parleyv1.DeleteUserRequest) (*parleyv1.DeleteUserResponse, error) {
-	if _, err := c.g.do(ctx, parley.DeleteUser{Name: in.GetName()}, in.GetOnce()); err != nil {
-		return nil, err
-	}
-	return &parleyv1.DeleteUserResponse{}, nil
+	r, err := c.g.do(ctx, parley.DeleteUser{Name: in.GetName()}, in.GetOnce())
+	return &parleyv1.DeleteUserResponse{Warning: r.Warning}, err
 }
 
 func (c *chat) ListUsers(ctx context.Context, in *parleyv1.ListUsersRequest) (*parleyv1.ListUsersResponse, error) {

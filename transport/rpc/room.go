@@ -87,14 +87,14 @@ func toSettings(s parley.RoomSettings) *parleyv1.RoomSettings {
 
 func (c *chat) CreateRoom(ctx context.Context, in *parleyv1.CreateRoomRequest) (*parleyv1.CreateRoomResponse, error) {
 	cmd := parley.CreateRoom{Name: in.GetName(), By: in.GetBy(), Settings: fromSettings(in.GetSettings())}
-	_, err := c.g.do(ctx, cmd, in.GetOnce())
-	return &parleyv1.CreateRoomResponse{}, err
+	r, err := c.g.do(ctx, cmd, in.GetOnce())
+	return &parleyv1.CreateRoomResponse{Warning: r.Warning}, err
 }
 
 func (c *chat) SetRoom(ctx context.Context, in *parleyv1.SetRoomRequest) (*parleyv1.SetRoomResponse, error) {
 	cmd := parley.SetRoom{Name: in.GetName(), By: in.GetBy(), Change: fromRoomChange(in.GetSettings())}
-	_, err := c.g.do(ctx, cmd, in.GetOnce())
-	return &parleyv1.SetRoomResponse{}, err
+	r, err := c.g.do(ctx, cmd, in.GetOnce())
+	return &parleyv1.SetRoomResponse{Warning: r.Warning}, err
 }
 
 func (c *chat) DeleteRoom(ctx context.Context, in *parleyv1.DeleteRoomRequest) (*parleyv1.DeleteRoomResponse, error) {
@@ -112,8 +112,8 @@ func (c *chat) SetRole(ctx context.Context, in *parleyv1.SetRoleRequest) (*parle
 		return nil, refuseEnum("role", in.GetRole())
 	}
 	cmd := parley.SetRole{Room: in.GetRoom(), By: in.GetBy(), User: in.GetUser(), Role: role}
-	_, err := c.g.do(ctx, cmd, in.GetOnce())
-	return &parleyv1.SetRoleResponse{}, err
+	r, err := c.g.do(ctx, cmd, in.GetOnce())
+	return &parleyv1.SetRoleResponse{Warning: r.Warning}, err
 }
 
 func (c *chat) ListRooms(ctx context.Context, in *parleyv1.ListRoomsRequest) (*parleyv1.ListRoomsResponse, error) {

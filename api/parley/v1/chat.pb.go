@@ -687,7 +687,9 @@ func (x *DeleteUserRequest) GetOnce() *Once {
 
 // DeleteUserResponse confirms the deletion.
 type DeleteUserResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Set if a room cannot page as it should because of this call. Show it to the caller.
+	Warning       string `protobuf:"bytes,1,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -720,6 +722,13 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *DeleteUserResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 // ListUsersRequest asks for a page of names.
@@ -2135,7 +2144,9 @@ func (x *RevokeTokenRequest) GetRoom() string {
 
 // RevokeTokenResponse confirms that the token is revoked.
 type RevokeTokenResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Set if a room cannot page as it should because of this call. Show it to the caller.
+	Warning       string `protobuf:"bytes,1,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2168,6 +2179,13 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *RevokeTokenResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 // GetTicketRequest asks for a ticket. The credentials are in the metadata of the call.
@@ -3090,7 +3108,9 @@ func (x *CreateRoomRequest) GetOnce() *Once {
 
 // CreateRoomResponse confirms the new room.
 type CreateRoomResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Set if a room cannot page as it should because of this call. Show it to the caller.
+	Warning       string `protobuf:"bytes,1,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3123,6 +3143,13 @@ func (x *CreateRoomResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use CreateRoomResponse.ProtoReflect.Descriptor instead.
 func (*CreateRoomResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *CreateRoomResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 // RoomChange holds new values for some of the RoomSettings. A field that is absent, or null in JSON,
@@ -3355,7 +3382,9 @@ func (x *SetRoomRequest) GetOnce() *Once {
 
 // SetRoomResponse confirms the settings.
 type SetRoomResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Set if a room cannot page as it should because of this call. Show it to the caller.
+	Warning       string `protobuf:"bytes,1,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3388,6 +3417,13 @@ func (x *SetRoomResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use SetRoomResponse.ProtoReflect.Descriptor instead.
 func (*SetRoomResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *SetRoomResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 // DeleteRoomRequest names a room.
@@ -3575,7 +3611,9 @@ func (x *SetRoleRequest) GetOnce() *Once {
 
 // SetRoleResponse confirms the role.
 type SetRoleResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Set if a room cannot page as it should because of this call. Show it to the caller.
+	Warning       string `protobuf:"bytes,1,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3608,6 +3646,13 @@ func (x *SetRoleResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use SetRoleResponse.ProtoReflect.Descriptor instead.
 func (*SetRoleResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *SetRoleResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 // ListRoomsRequest asks for a page of names, like ListUsersRequest.
@@ -5660,7 +5705,9 @@ func (x *SetProfileRequest) GetOnce() *Once {
 
 // SetProfileResponse confirms the item.
 type SetProfileResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Set if a room cannot page as it should because of this call. Show it to the caller.
+	Warning       string `protobuf:"bytes,1,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5693,6 +5740,13 @@ func (x *SetProfileResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use SetProfileResponse.ProtoReflect.Descriptor instead.
 func (*SetProfileResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{76}
+}
+
+func (x *SetProfileResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 // GetProfileRequest names a user.
@@ -6954,7 +7008,9 @@ func (x *SetDisabledRequest) GetOnce() *Once {
 
 // SetDisabledResponse confirms the change.
 type SetDisabledResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Set if a room cannot page as it should because of this call. Show it to the caller.
+	Warning       string `protobuf:"bytes,1,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6987,6 +7043,13 @@ func (x *SetDisabledResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use SetDisabledResponse.ProtoReflect.Descriptor instead.
 func (*SetDisabledResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{97}
+}
+
+func (x *SetDisabledResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 // EnableBrowserPushRequest has no arguments: only root names other hosts.
@@ -7792,8 +7855,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\vincarnation\x18\x01 \x01(\x04R\vincarnation\"L\n" +
 	"\x11DeleteUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
-	"\x04once\x18\x02 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x14\n" +
-	"\x12DeleteUserResponse\"h\n" +
+	"\x04once\x18\x02 \x01(\v2\x0f.parley.v1.OnceR\x04once\".\n" +
+	"\x12DeleteUserResponse\x12\x18\n" +
+	"\awarning\x18\x01 \x01(\tR\awarning\"h\n" +
 	"\x10ListUsersRequest\x12\x18\n" +
 	"\apattern\x18\x01 \x01(\tR\apattern\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -7894,8 +7958,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x12RevokeTokenRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x19\n" +
 	"\btoken_id\x18\x02 \x01(\tR\atokenId\x12\x12\n" +
-	"\x04room\x18\x03 \x01(\tR\x04room\"\x15\n" +
-	"\x13RevokeTokenResponse\"\x12\n" +
+	"\x04room\x18\x03 \x01(\tR\x04room\"/\n" +
+	"\x13RevokeTokenResponse\x12\x18\n" +
+	"\awarning\x18\x01 \x01(\tR\awarning\"\x12\n" +
 	"\x10GetTicketRequest\"+\n" +
 	"\x11GetTicketResponse\x12\x16\n" +
 	"\x06ticket\x18\x01 \x01(\tR\x06ticket\"\x12\n" +
@@ -7966,8 +8031,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
 	"\bsettings\x18\x02 \x01(\v2\x17.parley.v1.RoomSettingsR\bsettings\x12\x0e\n" +
 	"\x02by\x18\x03 \x01(\tR\x02by\x12#\n" +
-	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x14\n" +
-	"\x12CreateRoomResponse\"\xa8\x06\n" +
+	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\".\n" +
+	"\x12CreateRoomResponse\x12\x18\n" +
+	"\awarning\x18\x01 \x01(\tR\awarning\"\xa8\x06\n" +
 	"\n" +
 	"RoomChange\x12\x19\n" +
 	"\x05topic\x18\x01 \x01(\tH\x00R\x05topic\x88\x01\x01\x12$\n" +
@@ -8005,8 +8071,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x121\n" +
 	"\bsettings\x18\x02 \x01(\v2\x15.parley.v1.RoomChangeR\bsettings\x12\x0e\n" +
 	"\x02by\x18\x03 \x01(\tR\x02by\x12#\n" +
-	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"\x11\n" +
-	"\x0fSetRoomResponse\"\\\n" +
+	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04once\"+\n" +
+	"\x0fSetRoomResponse\x12\x18\n" +
+	"\awarning\x18\x01 \x01(\tR\awarning\"\\\n" +
 	"\x11DeleteRoomRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12#\n" +
@@ -8018,8 +8085,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04role\x18\x03 \x01(\x0e2\x13.parley.v1.RoomRoleH\x00R\x04role\x88\x01\x01\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12#\n" +
 	"\x04once\x18\x05 \x01(\v2\x0f.parley.v1.OnceR\x04onceB\a\n" +
-	"\x05_role\"\x11\n" +
-	"\x0fSetRoleResponse\"\x96\x01\n" +
+	"\x05_role\"+\n" +
+	"\x0fSetRoleResponse\x12\x18\n" +
+	"\awarning\x18\x01 \x01(\tR\awarning\"\x96\x01\n" +
 	"\x10ListRoomsRequest\x12\x18\n" +
 	"\apattern\x18\x01 \x01(\tR\apattern\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -8170,8 +8238,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x19\n" +
 	"\x05value\x18\x03 \x01(\tH\x00R\x05value\x88\x01\x01\x12#\n" +
 	"\x04once\x18\x04 \x01(\v2\x0f.parley.v1.OnceR\x04onceB\b\n" +
-	"\x06_value\"\x14\n" +
-	"\x12SetProfileResponse\"'\n" +
+	"\x06_value\".\n" +
+	"\x12SetProfileResponse\x12\x18\n" +
+	"\awarning\x18\x01 \x01(\tR\awarning\"'\n" +
 	"\x11GetProfileRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\"\xbc\x02\n" +
 	"\x12GetProfileResponse\x12>\n" +
@@ -8261,8 +8330,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1f\n" +
 	"\bdisabled\x18\x02 \x01(\bH\x00R\bdisabled\x88\x01\x01\x12#\n" +
 	"\x04once\x18\x03 \x01(\v2\x0f.parley.v1.OnceR\x04onceB\v\n" +
-	"\t_disabled\"\x15\n" +
-	"\x13SetDisabledResponse\"\x1a\n" +
+	"\t_disabled\"/\n" +
+	"\x13SetDisabledResponse\x12\x18\n" +
+	"\awarning\x18\x01 \x01(\tR\awarning\"\x1a\n" +
 	"\x18EnableBrowserPushRequest\"\x1b\n" +
 	"\x19EnableBrowserPushResponse\"W\n" +
 	"\x16CreateResetLinkRequest\x12\x12\n" +

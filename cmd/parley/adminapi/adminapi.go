@@ -27,6 +27,10 @@ const (
 	// PathPrefix precedes the name of an action in its URL.
 	PathPrefix = "/v1/"
 
+	// WarningHeader is the header of an answer that has a warning, for example that a room can no longer
+	// page. It can occur several times, and also with an error, because an action may run many commands.
+	WarningHeader = "Parley-Warning"
+
 	// Timeout is the maximum duration of an [Action] on the node.
 	Timeout = 30 * time.Second
 )

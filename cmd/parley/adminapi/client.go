@@ -18,8 +18,9 @@ import (
 
 // Client runs actions of the admin API on the node of this machine.
 type Client struct {
-	Socket  string        // path of the node's Unix socket
-	Timeout time.Duration // maximum time to wait for an answer
+	Socket  string            // path of the node's Unix socket
+	Timeout time.Duration     // maximum time to wait for an answer
+	Warn    func(text string) // if set, it is called for each [WarningHeader] of an answer
 }
 
 const maxResponse = 16 << 20
@@ -62,6 +63,11 @@ func (c Client) post(ctx context.Context, action string, request any) (io.ReadCl
 	res, err := c.httpClient().Do(req)
 	if err != nil {
 		return nil, c.explainNoAnswer(err)
+	}
+	if c.Warn != nil {
+		for _, text := range res.Header.Values(WarningHeader) {
+			c.Warn(text)
+		}
 	}
 	if res.StatusCode == http.StatusOK {
 		return res.Body, nil

@@ -4,7 +4,10 @@
 // The commands are in the packages below it, and package root assembles them.
 package cli
 
-import "io"
+import (
+	"fmt"
+	"io"
+)
 
 // App holds the command-line arguments and the standard streams. Commands use it instead of package
 // os, so that tests can run them in-process.
@@ -13,3 +16,6 @@ type App struct {
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
 }
+
+// Warn prints a warning on standard error. It escapes the text.
+func (a *App) Warn(text string) { fmt.Fprintln(a.Stderr, "warning:", Escape(text)) }

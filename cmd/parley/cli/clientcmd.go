@@ -54,7 +54,10 @@ func (q *ClientCmd) Run(cmd *cobra.Command, change func(*client.Config), f Clien
 		cmd.SetContext(ctx)
 		q.staleReads = reads
 	}
-	err := q.withClient(cmd.Context(), change, f)
+	err := q.withClient(cmd.Context(), change, func(ctx context.Context, c *client.Client, s Session) error {
+		s.Warn = q.Warn
+		return f(ctx, c, s)
+	})
 	q.warnIfStale()
 	if !q.Stale && cmd.Flags().Lookup("stale") != nil {
 		err = suggestStale(err)

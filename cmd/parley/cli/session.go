@@ -12,14 +12,21 @@ import (
 type Session struct {
 	*parley.Session
 	svc parley.Service
+	// Warn, if set, shows the warning of a command that has succeeded. The text is not yet escaped.
+	Warn func(text string)
 }
 
 // NewSession returns a session that sends its commands to svc.
-func NewSession(svc parley.Service) Session { return Session{parley.NewSession(svc), svc} }
+func NewSession(svc parley.Service) Session {
+	return Session{Session: parley.NewSession(svc), svc: svc}
+}
 
 // Do runs a command and waits for its answer. A refusal is an error.
 func (s Session) Do(ctx context.Context, cmd parley.Command) (parley.Result, error) {
 	r, err := s.Session.Do(ctx, cmd)
+	if r.Warning != "" && s.Warn != nil {
+		s.Warn(r.Warning)
+	}
 	if err == nil {
 		return r, s.explainSize(ctx, cmd, r.Err())
 	}

@@ -108,6 +108,7 @@ func (v *server) ask(ctx context.Context, q parley.Query) (r parley.Result, err 
 // do runs a command with the rights of root, and returns a refusal as an error.
 func (v *server) do(ctx context.Context, cmd parley.Command) (parley.Result, error) {
 	res, err := v.adminSession.Do(ctx, cmd)
+	noteWarning(ctx, res.Warning)
 	if e, ok := errors.AsType[*parley.Error](err); ok && e.Code == parley.CodeBadRequest {
 		return res, e // it has been refused, and the session's note "not sent" would only confuse
 	}

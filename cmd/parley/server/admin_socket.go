@@ -39,7 +39,9 @@ func handle[Request, Result any](
 		if err == nil {
 			ctx, cancel := context.WithTimeout(r.Context(), adminapi.Timeout)
 			defer cancel()
+			ctx, warnings := collectWarnings(ctx)
 			result, err = run(ctx, request)
+			w.Header()[adminapi.WarningHeader] = warnings.list()
 		}
 		audit.Info("audit", "args", adminapi.AuditValue(request), "result", describeOutcome(err))
 		writeJSON(w, result, err)

@@ -76,6 +76,7 @@ func (v *server) runForUsers(ctx context.Context, commands []parley.Command) err
 	errs := make(chan error, len(commands))
 	for _, c := range commands {
 		v.adminSession.Start(ctx, c, func(r parley.Result, err error) {
+			noteWarning(ctx, r.Warning)
 			if err == nil && r.Code != parley.CodeNoSuchUser {
 				err = r.Err()
 			}

@@ -29,7 +29,7 @@ func (r *adminCmd) addFlags(cmd *cobra.Command) {
 
 // client returns the client for the node that the flags name.
 func (r *adminCmd) client() adminapi.Client {
-	return adminapi.Client{Socket: r.socket, Timeout: r.timeout}
+	return adminapi.Client{Socket: r.socket, Timeout: r.timeout, Warn: r.Warn}
 }
 
 // runAction runs an action and prints its result, as JSON or with show.
@@ -138,7 +138,7 @@ func (r *adminCmd) showStatus(s adminapi.NodeStatus) error {
 	}
 	fmt.Fprintf(r.Stdout, "node %s, version %s%s\n", cli.Escape(s.Node), cli.Escape(s.Version), drained)
 	for _, w := range s.Warnings {
-		fmt.Fprintf(r.Stderr, "warning: %s\n", cli.Escape(w))
+		r.Warn(w)
 	}
 	return cli.PrintStatus(r.Stdout, s.ClusterStatus)
 }

@@ -156,8 +156,13 @@ func runChat(ctx context.Context, a *cli.App, r *cli.Remote) error {
 			return backend{}, err
 		}
 		stopReporting := failovers.start(c, func(ctx context.Context) error { return r.Diagnose(ctx, c) })
+		session := cli.NewSession(c)
+		session.Warn = func(text string) { scr.note("warning: " + cli.Escape(text)) }
+		if _, isPipe := scr.(*pipe); isPipe { // its output has one line for each answer
+			session.Warn = a.Warn
+		}
 		return backend{
-			Service: c, session: cli.NewSession(c), node: c.Node,
+			Service: c, session: session, node: c.Node,
 			close: func() {
 				stopReporting()
 				c.Close()

@@ -144,11 +144,8 @@ func newRoomCreateCmd(a *cli.App) *cobra.Command {
 				return err
 			}
 			settings := change.Apply(parley.RoomSettings{})
-			return q.RunAsUser(cmd, func(ctx context.Context, c *client.Client, session cli.Session) error {
+			return q.RunAsUser(cmd, func(ctx context.Context, _ *client.Client, session cli.Session) error {
 				_, err := session.Do(ctx, parley.CreateRoom{Name: args[0], By: q.Login.User, Settings: settings})
-				if err == nil && s.onCall != "" {
-					warnIfUnreachable(ctx, q, c, s.onCall)
-				}
 				return q.PrintResult(err, map[string]any{"room": args[0]}, "created %s", cli.Escape(args[0]))
 			})
 		},
@@ -176,9 +173,6 @@ func newRoomSetCmd(a *cli.App) *cobra.Command {
 					return err
 				}
 				_, err = session.Do(ctx, parley.SetRoom{Name: args[0], By: q.Login.User, Change: change})
-				if err == nil && s.onCall != "" {
-					warnIfUnreachable(ctx, q, c, s.onCall)
-				}
 				if err == nil && s.moderated && !room.Settings.Moderated {
 					warnOfSilencedWebhooks(ctx, q, c, room)
 				}

@@ -34,7 +34,6 @@ func sendUrgent(q *cli.ClientCmd, cmd *cobra.Command, m draft, wait time.Duratio
 			return err
 		}
 		if sent.Warning != "" { // a webhook's message, which is stored without urgency
-			fmt.Fprintln(q.Stderr, "warning:", cli.Escape(sent.Warning))
 			out := map[string]any{"to": m.To, "id": sent.Message, "reachable": false, "warning": sent.Warning}
 			return exitWith(cli.ExitUnreachable, q.PrintResult(nil, out, "sent to %s, but not as urgent", cli.Escape(m.To)))
 		}
@@ -285,16 +284,3 @@ func describeUrgent(m parley.Message) string {
 
 // oneLine makes a text safe to print, with a single space for each run of line breaks and other white space.
 func oneLine(text string) string { return cli.Escape(strings.Join(strings.Fields(text), " ")) }
-
-// warnIfUnreachable warns if an urgent message would notify no device of the member who is on call.
-func warnIfUnreachable(ctx context.Context, q *cli.ClientCmd, s parley.Service, onCall string) {
-	r, err := parley.Ask(ctx, s, parley.PreviewReport{Conversation: onCall, By: q.Login.User})
-	switch {
-	case err != nil:
-		fmt.Fprintf(q.Stderr, "warning: cannot tell whether %s has a device: %s\n", cli.Escape(onCall), cli.Escape(err.Error()))
-	case r.Reports[0].Counts[parley.RecipientPending] == 0:
-		fmt.Fprintf(q.Stderr, "warning: %s has no device that works, and may not notice an urgent message: "+
-			"they can add one in the web client, or with 'parley notify add'\n", cli.Escape(onCall))
-		warnIfNotificationsOff(ctx, q, s)
-	}
-}
