@@ -74,6 +74,7 @@ var commandTable = indexCommands(map[opKind]command{
 	74: new(unlinkSSOIdentityCmd),
 	75: new(recordSyncCmd),
 	76: new(revokeSinceCmd),
+	90: new(adoptWebhookCmd),
 
 	// Issued only by the leader.
 	7:  new(refusalCmd),

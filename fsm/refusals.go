@@ -124,6 +124,10 @@ var (
 		"limit of {value} webhooks of a room reached: revoke one")
 	refusedNoSuchWebhook = defineRefusal(75, parley.CodeNoSuchToken, parley.ReasonNoSuchWebhook,
 		"the room has no such webhook, or another user has created it: then only a moderator can revoke it")
+	refusedNoWebhookToAdopt = defineRefusal(143, parley.CodeNoSuchToken, parley.ReasonNoSuchWebhook,
+		"the room has no such webhook, or it has expired or was revoked: list the room's webhooks, or create a new one")
+	refusedRoleTooLowToAdopt = defineRefusal(144, parley.CodePermissionDenied, parley.ReasonRoleTooLow,
+		"only moderators and owners of the room can take over a webhook: ask one of them")
 	refusedTokenIDTaken = defineRefusal(76, parley.CodeBadRequest, parley.ReasonTokenIDTaken,
 		"there is another token with this ID: make a new one")
 	refusedPasswordNeededForToken = defineRefusal(174, parley.CodePasswordNeeded, parley.CodePasswordNeeded.Reason(),

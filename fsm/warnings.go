@@ -14,6 +14,7 @@ const (
 	warningOnCallWithoutDevice
 	warningWebhookCannotPage
 	warningWebhookRevoked
+	warningWebhookAdopted
 )
 
 // warningTexts has the text of each warning. Messages store those that begin with "Could not page", so changing
@@ -28,6 +29,7 @@ var warningTexts = map[warning]string{
 	warningOnCallWithoutDevice:      "A member who is on call has no working device, and cannot be paged. They can add one with 'parley notify add'.",
 	warningWebhookCannotPage:        "A webhook that was made to page cannot do so now. 'parley alerts ROOM' says which one, and why.",
 	warningWebhookRevoked:           "A webhook that could page was revoked, so its alerts no longer arrive. Its sender needs a new one.",
+	warningWebhookAdopted:           "The former creator still knows the URL, and can post with it even after a ban. To prevent that, replace the webhook.",
 }
 
 // reachesNobody reports whether the warning is about a post that should page, and notifies no device.

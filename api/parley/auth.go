@@ -312,6 +312,17 @@ type RevokeToken struct {
 	Room string // only webhooks of this room; a moderator may also revoke those of other users
 }
 
+// AdoptWebhook makes a moderator the creator of a webhook of the room. The webhook keeps its URL, its alerts
+// and its expiry, but now has the moderator's rights and counts as one of the moderator's tokens. It needs a
+// login. Whoever knows the URL can still use it, and the result warns of that. See ADR 137.
+//
+// Result: [CodeOK] with Warning, [CodeNoSuchToken] also if it has expired, [CodeTooManyTokens],
+// [CodePermissionDenied] also if there is no such room.
+type AdoptWebhook struct {
+	Room string
+	ID   TokenID
+}
+
 // SetDisabled disables a user, or enables it again. It needs an administrator or root, and only
 // root can disable or enable an administrator.
 //
@@ -408,6 +419,7 @@ type Invites struct{ After TokenID }
 func (SetPassword) command()   {}
 func (AddToken) command()      {}
 func (RevokeToken) command()   {}
+func (AdoptWebhook) command()  {}
 func (SetDisabled) command()   {}
 func (SetPolicy) command()     {}
 func (AddInvite) command()     {}
@@ -424,6 +436,9 @@ func (c AddToken) Key() string { return c.User }
 
 // Key returns the user as given, not case-folded.
 func (c RevokeToken) Key() string { return c.User }
+
+// Key returns the room as given, not case-folded.
+func (c AdoptWebhook) Key() string { return c.Room }
 
 // Key returns the user as given, not case-folded.
 func (c SetDisabled) Key() string { return c.User }

@@ -37,6 +37,7 @@ var commandTable = []CommandSpec{
 	{Number: 36, Command: FinishReset{}, Access: AccessPublic, Internal: true},
 	{Number: 37, Command: Post{}, Access: AccessWebhook, Scope: ScopeSend},
 	{Number: 38, Command: ConfirmAlerts{}, Access: AccessLogin},
+	{Number: 40, Command: AdoptWebhook{}, Access: AccessLogin},
 	{Number: 50, Command: SetSSO{}, Access: AccessRoot},
 	{Number: 51, Command: Vouch{}, Access: AccessPublic, Internal: true},
 	{Number: 52, Command: LinkSSOIdentity{}, Access: AccessUser, NeedsPassword: true},

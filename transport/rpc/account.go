@@ -92,6 +92,15 @@ func (c *chat) RevokeToken(ctx context.Context, in *parleyv1.RevokeTokenRequest)
 	return &parleyv1.RevokeTokenResponse{Warning: r.Warning}, err
 }
 
+func (c *chat) AdoptWebhook(ctx context.Context, in *parleyv1.AdoptWebhookRequest) (*parleyv1.AdoptWebhookResponse, error) {
+	id, err := parley.ParseTokenID(in.GetTokenId())
+	if err != nil {
+		return nil, failure(ctx, err)
+	}
+	r, err := c.g.do(ctx, parley.AdoptWebhook{Room: in.GetRoom(), ID: id}, in.GetOnce())
+	return &parleyv1.AdoptWebhookResponse{Warning: r.Warning}, err
+}
+
 // GetTicket repeats the login that the interceptor has made, because only a login returns a ticket.
 func (c *chat) GetTicket(ctx context.Context, _ *parleyv1.GetTicketRequest) (*parleyv1.GetTicketResponse, error) {
 	who, found, err := CredentialsOf(ctx)

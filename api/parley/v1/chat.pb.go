@@ -2188,6 +2188,116 @@ func (x *RevokeTokenResponse) GetWarning() string {
 	return ""
 }
 
+// AdoptWebhookRequest names a webhook.
+type AdoptWebhookRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of its room.
+	Room string `protobuf:"bytes,1,opt,name=room,proto3" json:"room,omitempty"`
+	// Its id, from ListTokens.
+	TokenId string `protobuf:"bytes,2,opt,name=token_id,json=tokenId,proto3" json:"token_id,omitempty"`
+	// Makes a retry safe.
+	Once          *Once `protobuf:"bytes,3,opt,name=once,proto3" json:"once,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdoptWebhookRequest) Reset() {
+	*x = AdoptWebhookRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdoptWebhookRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdoptWebhookRequest) ProtoMessage() {}
+
+func (x *AdoptWebhookRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdoptWebhookRequest.ProtoReflect.Descriptor instead.
+func (*AdoptWebhookRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *AdoptWebhookRequest) GetRoom() string {
+	if x != nil {
+		return x.Room
+	}
+	return ""
+}
+
+func (x *AdoptWebhookRequest) GetTokenId() string {
+	if x != nil {
+		return x.TokenId
+	}
+	return ""
+}
+
+func (x *AdoptWebhookRequest) GetOnce() *Once {
+	if x != nil {
+		return x.Once
+	}
+	return nil
+}
+
+// AdoptWebhookResponse confirms that the webhook is the caller's.
+type AdoptWebhookResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Says that its former creator still knows the URL. Empty if it was the caller's already.
+	Warning       string `protobuf:"bytes,1,opt,name=warning,proto3" json:"warning,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdoptWebhookResponse) Reset() {
+	*x = AdoptWebhookResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdoptWebhookResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdoptWebhookResponse) ProtoMessage() {}
+
+func (x *AdoptWebhookResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdoptWebhookResponse.ProtoReflect.Descriptor instead.
+func (*AdoptWebhookResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *AdoptWebhookResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
 // GetTicketRequest asks for a ticket. The credentials are in the metadata of the call.
 type GetTicketRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2197,7 +2307,7 @@ type GetTicketRequest struct {
 
 func (x *GetTicketRequest) Reset() {
 	*x = GetTicketRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[28]
+	mi := &file_parley_v1_chat_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2209,7 +2319,7 @@ func (x *GetTicketRequest) String() string {
 func (*GetTicketRequest) ProtoMessage() {}
 
 func (x *GetTicketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[28]
+	mi := &file_parley_v1_chat_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2222,7 +2332,7 @@ func (x *GetTicketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTicketRequest.ProtoReflect.Descriptor instead.
 func (*GetTicketRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{28}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{30}
 }
 
 // GetTicketResponse has the ticket.
@@ -2236,7 +2346,7 @@ type GetTicketResponse struct {
 
 func (x *GetTicketResponse) Reset() {
 	*x = GetTicketResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[29]
+	mi := &file_parley_v1_chat_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2248,7 +2358,7 @@ func (x *GetTicketResponse) String() string {
 func (*GetTicketResponse) ProtoMessage() {}
 
 func (x *GetTicketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[29]
+	mi := &file_parley_v1_chat_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2261,7 +2371,7 @@ func (x *GetTicketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTicketResponse.ProtoReflect.Descriptor instead.
 func (*GetTicketResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{29}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetTicketResponse) GetTicket() string {
@@ -2280,7 +2390,7 @@ type GetPolicyRequest struct {
 
 func (x *GetPolicyRequest) Reset() {
 	*x = GetPolicyRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[30]
+	mi := &file_parley_v1_chat_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2292,7 +2402,7 @@ func (x *GetPolicyRequest) String() string {
 func (*GetPolicyRequest) ProtoMessage() {}
 
 func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[30]
+	mi := &file_parley_v1_chat_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2305,7 +2415,7 @@ func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyRequest.ProtoReflect.Descriptor instead.
 func (*GetPolicyRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{30}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{32}
 }
 
 // GetPolicyResponse is the policy of the cluster.
@@ -2329,7 +2439,7 @@ type GetPolicyResponse struct {
 
 func (x *GetPolicyResponse) Reset() {
 	*x = GetPolicyResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[31]
+	mi := &file_parley_v1_chat_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2341,7 +2451,7 @@ func (x *GetPolicyResponse) String() string {
 func (*GetPolicyResponse) ProtoMessage() {}
 
 func (x *GetPolicyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[31]
+	mi := &file_parley_v1_chat_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2354,7 +2464,7 @@ func (x *GetPolicyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyResponse.ProtoReflect.Descriptor instead.
 func (*GetPolicyResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{31}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GetPolicyResponse) GetPasswordRequired() bool {
@@ -2410,7 +2520,7 @@ type ClusterStatusRequest struct {
 
 func (x *ClusterStatusRequest) Reset() {
 	*x = ClusterStatusRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[32]
+	mi := &file_parley_v1_chat_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2422,7 +2532,7 @@ func (x *ClusterStatusRequest) String() string {
 func (*ClusterStatusRequest) ProtoMessage() {}
 
 func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[32]
+	mi := &file_parley_v1_chat_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2435,7 +2545,7 @@ func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusRequest.ProtoReflect.Descriptor instead.
 func (*ClusterStatusRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{32}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ClusterStatusRequest) GetActivity() bool {
@@ -2472,7 +2582,7 @@ type ClusterStatusResponse struct {
 
 func (x *ClusterStatusResponse) Reset() {
 	*x = ClusterStatusResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[33]
+	mi := &file_parley_v1_chat_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2484,7 +2594,7 @@ func (x *ClusterStatusResponse) String() string {
 func (*ClusterStatusResponse) ProtoMessage() {}
 
 func (x *ClusterStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[33]
+	mi := &file_parley_v1_chat_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2497,7 +2607,7 @@ func (x *ClusterStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusResponse.ProtoReflect.Descriptor instead.
 func (*ClusterStatusResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{33}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ClusterStatusResponse) GetNode() string {
@@ -2571,7 +2681,7 @@ type RoundTrip struct {
 
 func (x *RoundTrip) Reset() {
 	*x = RoundTrip{}
-	mi := &file_parley_v1_chat_proto_msgTypes[34]
+	mi := &file_parley_v1_chat_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2583,7 +2693,7 @@ func (x *RoundTrip) String() string {
 func (*RoundTrip) ProtoMessage() {}
 
 func (x *RoundTrip) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[34]
+	mi := &file_parley_v1_chat_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2596,7 +2706,7 @@ func (x *RoundTrip) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundTrip.ProtoReflect.Descriptor instead.
 func (*RoundTrip) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{34}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RoundTrip) GetFrom() string {
@@ -2639,7 +2749,7 @@ type Election struct {
 
 func (x *Election) Reset() {
 	*x = Election{}
-	mi := &file_parley_v1_chat_proto_msgTypes[35]
+	mi := &file_parley_v1_chat_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2651,7 +2761,7 @@ func (x *Election) String() string {
 func (*Election) ProtoMessage() {}
 
 func (x *Election) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[35]
+	mi := &file_parley_v1_chat_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2664,7 +2774,7 @@ func (x *Election) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Election.ProtoReflect.Descriptor instead.
 func (*Election) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{35}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Election) GetTime() *timestamppb.Timestamp {
@@ -2730,7 +2840,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_parley_v1_chat_proto_msgTypes[36]
+	mi := &file_parley_v1_chat_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2742,7 +2852,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[36]
+	mi := &file_parley_v1_chat_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2755,7 +2865,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{36}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Member) GetName() string {
@@ -2859,7 +2969,7 @@ type RoomSettings struct {
 
 func (x *RoomSettings) Reset() {
 	*x = RoomSettings{}
-	mi := &file_parley_v1_chat_proto_msgTypes[37]
+	mi := &file_parley_v1_chat_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2871,7 +2981,7 @@ func (x *RoomSettings) String() string {
 func (*RoomSettings) ProtoMessage() {}
 
 func (x *RoomSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[37]
+	mi := &file_parley_v1_chat_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2884,7 +2994,7 @@ func (x *RoomSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoomSettings.ProtoReflect.Descriptor instead.
 func (*RoomSettings) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{37}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RoomSettings) GetTopic() string {
@@ -2991,7 +3101,7 @@ type RoomMember struct {
 
 func (x *RoomMember) Reset() {
 	*x = RoomMember{}
-	mi := &file_parley_v1_chat_proto_msgTypes[38]
+	mi := &file_parley_v1_chat_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3003,7 +3113,7 @@ func (x *RoomMember) String() string {
 func (*RoomMember) ProtoMessage() {}
 
 func (x *RoomMember) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[38]
+	mi := &file_parley_v1_chat_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3016,7 +3126,7 @@ func (x *RoomMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoomMember.ProtoReflect.Descriptor instead.
 func (*RoomMember) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{38}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RoomMember) GetUser() string {
@@ -3050,7 +3160,7 @@ type CreateRoomRequest struct {
 
 func (x *CreateRoomRequest) Reset() {
 	*x = CreateRoomRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[39]
+	mi := &file_parley_v1_chat_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3062,7 +3172,7 @@ func (x *CreateRoomRequest) String() string {
 func (*CreateRoomRequest) ProtoMessage() {}
 
 func (x *CreateRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[39]
+	mi := &file_parley_v1_chat_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3075,7 +3185,7 @@ func (x *CreateRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRoomRequest.ProtoReflect.Descriptor instead.
 func (*CreateRoomRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{39}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CreateRoomRequest) GetName() string {
@@ -3117,7 +3227,7 @@ type CreateRoomResponse struct {
 
 func (x *CreateRoomResponse) Reset() {
 	*x = CreateRoomResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[40]
+	mi := &file_parley_v1_chat_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3129,7 +3239,7 @@ func (x *CreateRoomResponse) String() string {
 func (*CreateRoomResponse) ProtoMessage() {}
 
 func (x *CreateRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[40]
+	mi := &file_parley_v1_chat_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3142,7 +3252,7 @@ func (x *CreateRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRoomResponse.ProtoReflect.Descriptor instead.
 func (*CreateRoomResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{40}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CreateRoomResponse) GetWarning() string {
@@ -3188,7 +3298,7 @@ type RoomChange struct {
 
 func (x *RoomChange) Reset() {
 	*x = RoomChange{}
-	mi := &file_parley_v1_chat_proto_msgTypes[41]
+	mi := &file_parley_v1_chat_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3200,7 +3310,7 @@ func (x *RoomChange) String() string {
 func (*RoomChange) ProtoMessage() {}
 
 func (x *RoomChange) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[41]
+	mi := &file_parley_v1_chat_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3213,7 +3323,7 @@ func (x *RoomChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoomChange.ProtoReflect.Descriptor instead.
 func (*RoomChange) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{41}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RoomChange) GetTopic() string {
@@ -3324,7 +3434,7 @@ type SetRoomRequest struct {
 
 func (x *SetRoomRequest) Reset() {
 	*x = SetRoomRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[42]
+	mi := &file_parley_v1_chat_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3336,7 +3446,7 @@ func (x *SetRoomRequest) String() string {
 func (*SetRoomRequest) ProtoMessage() {}
 
 func (x *SetRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[42]
+	mi := &file_parley_v1_chat_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3349,7 +3459,7 @@ func (x *SetRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoomRequest.ProtoReflect.Descriptor instead.
 func (*SetRoomRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{42}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SetRoomRequest) GetName() string {
@@ -3391,7 +3501,7 @@ type SetRoomResponse struct {
 
 func (x *SetRoomResponse) Reset() {
 	*x = SetRoomResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[43]
+	mi := &file_parley_v1_chat_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3403,7 +3513,7 @@ func (x *SetRoomResponse) String() string {
 func (*SetRoomResponse) ProtoMessage() {}
 
 func (x *SetRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[43]
+	mi := &file_parley_v1_chat_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3416,7 +3526,7 @@ func (x *SetRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoomResponse.ProtoReflect.Descriptor instead.
 func (*SetRoomResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{43}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SetRoomResponse) GetWarning() string {
@@ -3441,7 +3551,7 @@ type DeleteRoomRequest struct {
 
 func (x *DeleteRoomRequest) Reset() {
 	*x = DeleteRoomRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[44]
+	mi := &file_parley_v1_chat_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3453,7 +3563,7 @@ func (x *DeleteRoomRequest) String() string {
 func (*DeleteRoomRequest) ProtoMessage() {}
 
 func (x *DeleteRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[44]
+	mi := &file_parley_v1_chat_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3466,7 +3576,7 @@ func (x *DeleteRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRoomRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRoomRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{44}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *DeleteRoomRequest) GetName() string {
@@ -3499,7 +3609,7 @@ type DeleteRoomResponse struct {
 
 func (x *DeleteRoomResponse) Reset() {
 	*x = DeleteRoomResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[45]
+	mi := &file_parley_v1_chat_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3511,7 +3621,7 @@ func (x *DeleteRoomResponse) String() string {
 func (*DeleteRoomResponse) ProtoMessage() {}
 
 func (x *DeleteRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[45]
+	mi := &file_parley_v1_chat_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3524,7 +3634,7 @@ func (x *DeleteRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRoomResponse.ProtoReflect.Descriptor instead.
 func (*DeleteRoomResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{45}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{47}
 }
 
 // SetRoleRequest sets the role of a user in a room.
@@ -3546,7 +3656,7 @@ type SetRoleRequest struct {
 
 func (x *SetRoleRequest) Reset() {
 	*x = SetRoleRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[46]
+	mi := &file_parley_v1_chat_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3558,7 +3668,7 @@ func (x *SetRoleRequest) String() string {
 func (*SetRoleRequest) ProtoMessage() {}
 
 func (x *SetRoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[46]
+	mi := &file_parley_v1_chat_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3571,7 +3681,7 @@ func (x *SetRoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoleRequest.ProtoReflect.Descriptor instead.
 func (*SetRoleRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{46}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SetRoleRequest) GetRoom() string {
@@ -3620,7 +3730,7 @@ type SetRoleResponse struct {
 
 func (x *SetRoleResponse) Reset() {
 	*x = SetRoleResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[47]
+	mi := &file_parley_v1_chat_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3632,7 +3742,7 @@ func (x *SetRoleResponse) String() string {
 func (*SetRoleResponse) ProtoMessage() {}
 
 func (x *SetRoleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[47]
+	mi := &file_parley_v1_chat_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3645,7 +3755,7 @@ func (x *SetRoleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRoleResponse.ProtoReflect.Descriptor instead.
 func (*SetRoleResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{47}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SetRoleResponse) GetWarning() string {
@@ -3674,7 +3784,7 @@ type ListRoomsRequest struct {
 
 func (x *ListRoomsRequest) Reset() {
 	*x = ListRoomsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[48]
+	mi := &file_parley_v1_chat_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3686,7 +3796,7 @@ func (x *ListRoomsRequest) String() string {
 func (*ListRoomsRequest) ProtoMessage() {}
 
 func (x *ListRoomsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[48]
+	mi := &file_parley_v1_chat_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3699,7 +3809,7 @@ func (x *ListRoomsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRoomsRequest.ProtoReflect.Descriptor instead.
 func (*ListRoomsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{48}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListRoomsRequest) GetPattern() string {
@@ -3752,7 +3862,7 @@ type ListRoomsResponse struct {
 
 func (x *ListRoomsResponse) Reset() {
 	*x = ListRoomsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[49]
+	mi := &file_parley_v1_chat_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3764,7 +3874,7 @@ func (x *ListRoomsResponse) String() string {
 func (*ListRoomsResponse) ProtoMessage() {}
 
 func (x *ListRoomsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[49]
+	mi := &file_parley_v1_chat_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3777,7 +3887,7 @@ func (x *ListRoomsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRoomsResponse.ProtoReflect.Descriptor instead.
 func (*ListRoomsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{49}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListRoomsResponse) GetNames() []string {
@@ -3816,7 +3926,7 @@ type RoomSummary struct {
 
 func (x *RoomSummary) Reset() {
 	*x = RoomSummary{}
-	mi := &file_parley_v1_chat_proto_msgTypes[50]
+	mi := &file_parley_v1_chat_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3828,7 +3938,7 @@ func (x *RoomSummary) String() string {
 func (*RoomSummary) ProtoMessage() {}
 
 func (x *RoomSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[50]
+	mi := &file_parley_v1_chat_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3841,7 +3951,7 @@ func (x *RoomSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoomSummary.ProtoReflect.Descriptor instead.
 func (*RoomSummary) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{50}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RoomSummary) GetName() string {
@@ -3878,7 +3988,7 @@ type GetRoomRequest struct {
 
 func (x *GetRoomRequest) Reset() {
 	*x = GetRoomRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[51]
+	mi := &file_parley_v1_chat_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3890,7 +4000,7 @@ func (x *GetRoomRequest) String() string {
 func (*GetRoomRequest) ProtoMessage() {}
 
 func (x *GetRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[51]
+	mi := &file_parley_v1_chat_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3903,7 +4013,7 @@ func (x *GetRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRoomRequest.ProtoReflect.Descriptor instead.
 func (*GetRoomRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{51}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *GetRoomRequest) GetName() string {
@@ -3942,7 +4052,7 @@ type GetRoomResponse struct {
 
 func (x *GetRoomResponse) Reset() {
 	*x = GetRoomResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[52]
+	mi := &file_parley_v1_chat_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3954,7 +4064,7 @@ func (x *GetRoomResponse) String() string {
 func (*GetRoomResponse) ProtoMessage() {}
 
 func (x *GetRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[52]
+	mi := &file_parley_v1_chat_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3967,7 +4077,7 @@ func (x *GetRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRoomResponse.ProtoReflect.Descriptor instead.
 func (*GetRoomResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{52}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *GetRoomResponse) GetName() string {
@@ -4034,7 +4144,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[53]
+	mi := &file_parley_v1_chat_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4046,7 +4156,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[53]
+	mi := &file_parley_v1_chat_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4059,7 +4169,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{53}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *HistoryRequest) GetConversation() string {
@@ -4119,7 +4229,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[54]
+	mi := &file_parley_v1_chat_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4131,7 +4241,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[54]
+	mi := &file_parley_v1_chat_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4144,7 +4254,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{54}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *HistoryResponse) GetMessages() []*Message {
@@ -4183,7 +4293,7 @@ type ListConversationsRequest struct {
 
 func (x *ListConversationsRequest) Reset() {
 	*x = ListConversationsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[55]
+	mi := &file_parley_v1_chat_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4195,7 +4305,7 @@ func (x *ListConversationsRequest) String() string {
 func (*ListConversationsRequest) ProtoMessage() {}
 
 func (x *ListConversationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[55]
+	mi := &file_parley_v1_chat_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4208,7 +4318,7 @@ func (x *ListConversationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConversationsRequest.ProtoReflect.Descriptor instead.
 func (*ListConversationsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{55}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListConversationsRequest) GetUser() string {
@@ -4260,7 +4370,7 @@ type Conversation struct {
 
 func (x *Conversation) Reset() {
 	*x = Conversation{}
-	mi := &file_parley_v1_chat_proto_msgTypes[56]
+	mi := &file_parley_v1_chat_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4272,7 +4382,7 @@ func (x *Conversation) String() string {
 func (*Conversation) ProtoMessage() {}
 
 func (x *Conversation) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[56]
+	mi := &file_parley_v1_chat_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4285,7 +4395,7 @@ func (x *Conversation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conversation.ProtoReflect.Descriptor instead.
 func (*Conversation) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{56}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Conversation) GetName() string {
@@ -4350,7 +4460,7 @@ type ListConversationsResponse struct {
 
 func (x *ListConversationsResponse) Reset() {
 	*x = ListConversationsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[57]
+	mi := &file_parley_v1_chat_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4362,7 +4472,7 @@ func (x *ListConversationsResponse) String() string {
 func (*ListConversationsResponse) ProtoMessage() {}
 
 func (x *ListConversationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[57]
+	mi := &file_parley_v1_chat_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4375,7 +4485,7 @@ func (x *ListConversationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConversationsResponse.ProtoReflect.Descriptor instead.
 func (*ListConversationsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{57}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListConversationsResponse) GetConversations() []*Conversation {
@@ -4409,7 +4519,7 @@ type MarkRequest struct {
 
 func (x *MarkRequest) Reset() {
 	*x = MarkRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[58]
+	mi := &file_parley_v1_chat_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4421,7 +4531,7 @@ func (x *MarkRequest) String() string {
 func (*MarkRequest) ProtoMessage() {}
 
 func (x *MarkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[58]
+	mi := &file_parley_v1_chat_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4434,7 +4544,7 @@ func (x *MarkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkRequest.ProtoReflect.Descriptor instead.
 func (*MarkRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{58}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *MarkRequest) GetUser() string {
@@ -4474,7 +4584,7 @@ type MarkResponse struct {
 
 func (x *MarkResponse) Reset() {
 	*x = MarkResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[59]
+	mi := &file_parley_v1_chat_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4486,7 +4596,7 @@ func (x *MarkResponse) String() string {
 func (*MarkResponse) ProtoMessage() {}
 
 func (x *MarkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[59]
+	mi := &file_parley_v1_chat_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4499,7 +4609,7 @@ func (x *MarkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkResponse.ProtoReflect.Descriptor instead.
 func (*MarkResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{59}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{61}
 }
 
 // Report says whom an urgent message has reached, whom not, and why.
@@ -4547,7 +4657,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_parley_v1_chat_proto_msgTypes[60]
+	mi := &file_parley_v1_chat_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4559,7 +4669,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[60]
+	mi := &file_parley_v1_chat_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4572,7 +4682,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{60}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Report) GetConversation() string {
@@ -4693,7 +4803,7 @@ type Recipient struct {
 
 func (x *Recipient) Reset() {
 	*x = Recipient{}
-	mi := &file_parley_v1_chat_proto_msgTypes[61]
+	mi := &file_parley_v1_chat_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4705,7 +4815,7 @@ func (x *Recipient) String() string {
 func (*Recipient) ProtoMessage() {}
 
 func (x *Recipient) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[61]
+	mi := &file_parley_v1_chat_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4718,7 +4828,7 @@ func (x *Recipient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recipient.ProtoReflect.Descriptor instead.
 func (*Recipient) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{61}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Recipient) GetUser() string {
@@ -4753,7 +4863,7 @@ type GetReportRequest struct {
 
 func (x *GetReportRequest) Reset() {
 	*x = GetReportRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[62]
+	mi := &file_parley_v1_chat_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4765,7 +4875,7 @@ func (x *GetReportRequest) String() string {
 func (*GetReportRequest) ProtoMessage() {}
 
 func (x *GetReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[62]
+	mi := &file_parley_v1_chat_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4778,7 +4888,7 @@ func (x *GetReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetReportRequest.ProtoReflect.Descriptor instead.
 func (*GetReportRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{62}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GetReportRequest) GetConversation() string {
@@ -4820,7 +4930,7 @@ type GetReportResponse struct {
 
 func (x *GetReportResponse) Reset() {
 	*x = GetReportResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[63]
+	mi := &file_parley_v1_chat_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4832,7 +4942,7 @@ func (x *GetReportResponse) String() string {
 func (*GetReportResponse) ProtoMessage() {}
 
 func (x *GetReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[63]
+	mi := &file_parley_v1_chat_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4845,7 +4955,7 @@ func (x *GetReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetReportResponse.ProtoReflect.Descriptor instead.
 func (*GetReportResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{63}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *GetReportResponse) GetReport() *Report {
@@ -4872,7 +4982,7 @@ type PreviewReportRequest struct {
 
 func (x *PreviewReportRequest) Reset() {
 	*x = PreviewReportRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	mi := &file_parley_v1_chat_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4884,7 +4994,7 @@ func (x *PreviewReportRequest) String() string {
 func (*PreviewReportRequest) ProtoMessage() {}
 
 func (x *PreviewReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[64]
+	mi := &file_parley_v1_chat_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4897,7 +5007,7 @@ func (x *PreviewReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewReportRequest.ProtoReflect.Descriptor instead.
 func (*PreviewReportRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{64}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *PreviewReportRequest) GetConversation() string {
@@ -4939,7 +5049,7 @@ type PreviewReportResponse struct {
 
 func (x *PreviewReportResponse) Reset() {
 	*x = PreviewReportResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	mi := &file_parley_v1_chat_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4951,7 +5061,7 @@ func (x *PreviewReportResponse) String() string {
 func (*PreviewReportResponse) ProtoMessage() {}
 
 func (x *PreviewReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[65]
+	mi := &file_parley_v1_chat_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4964,7 +5074,7 @@ func (x *PreviewReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewReportResponse.ProtoReflect.Descriptor instead.
 func (*PreviewReportResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{65}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *PreviewReportResponse) GetReport() *Report {
@@ -4987,7 +5097,7 @@ type ListUrgentRequest struct {
 
 func (x *ListUrgentRequest) Reset() {
 	*x = ListUrgentRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[66]
+	mi := &file_parley_v1_chat_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4999,7 +5109,7 @@ func (x *ListUrgentRequest) String() string {
 func (*ListUrgentRequest) ProtoMessage() {}
 
 func (x *ListUrgentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[66]
+	mi := &file_parley_v1_chat_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5012,7 +5122,7 @@ func (x *ListUrgentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUrgentRequest.ProtoReflect.Descriptor instead.
 func (*ListUrgentRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{66}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListUrgentRequest) GetUser() string {
@@ -5041,7 +5151,7 @@ type ListUrgentResponse struct {
 
 func (x *ListUrgentResponse) Reset() {
 	*x = ListUrgentResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[67]
+	mi := &file_parley_v1_chat_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5053,7 +5163,7 @@ func (x *ListUrgentResponse) String() string {
 func (*ListUrgentResponse) ProtoMessage() {}
 
 func (x *ListUrgentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[67]
+	mi := &file_parley_v1_chat_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5066,7 +5176,7 @@ func (x *ListUrgentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUrgentResponse.ProtoReflect.Descriptor instead.
 func (*ListUrgentResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{67}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListUrgentResponse) GetReports() []*Report {
@@ -5093,7 +5203,7 @@ type ListAlertsRequest struct {
 
 func (x *ListAlertsRequest) Reset() {
 	*x = ListAlertsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[68]
+	mi := &file_parley_v1_chat_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5105,7 +5215,7 @@ func (x *ListAlertsRequest) String() string {
 func (*ListAlertsRequest) ProtoMessage() {}
 
 func (x *ListAlertsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[68]
+	mi := &file_parley_v1_chat_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5118,7 +5228,7 @@ func (x *ListAlertsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAlertsRequest.ProtoReflect.Descriptor instead.
 func (*ListAlertsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{68}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListAlertsRequest) GetRoom() string {
@@ -5172,7 +5282,7 @@ type ListAlertsResponse struct {
 
 func (x *ListAlertsResponse) Reset() {
 	*x = ListAlertsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[69]
+	mi := &file_parley_v1_chat_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5184,7 +5294,7 @@ func (x *ListAlertsResponse) String() string {
 func (*ListAlertsResponse) ProtoMessage() {}
 
 func (x *ListAlertsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[69]
+	mi := &file_parley_v1_chat_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5197,7 +5307,7 @@ func (x *ListAlertsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAlertsResponse.ProtoReflect.Descriptor instead.
 func (*ListAlertsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{69}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListAlertsResponse) GetFiring() uint32 {
@@ -5285,7 +5395,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_parley_v1_chat_proto_msgTypes[70]
+	mi := &file_parley_v1_chat_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5297,7 +5407,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[70]
+	mi := &file_parley_v1_chat_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5310,7 +5420,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{70}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Alert) GetId() string {
@@ -5408,7 +5518,7 @@ type ConfirmAlertsRequest struct {
 
 func (x *ConfirmAlertsRequest) Reset() {
 	*x = ConfirmAlertsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[71]
+	mi := &file_parley_v1_chat_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5420,7 +5530,7 @@ func (x *ConfirmAlertsRequest) String() string {
 func (*ConfirmAlertsRequest) ProtoMessage() {}
 
 func (x *ConfirmAlertsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[71]
+	mi := &file_parley_v1_chat_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5433,7 +5543,7 @@ func (x *ConfirmAlertsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmAlertsRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmAlertsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{71}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ConfirmAlertsRequest) GetRoom() string {
@@ -5475,7 +5585,7 @@ type ConfirmAlertsResponse struct {
 
 func (x *ConfirmAlertsResponse) Reset() {
 	*x = ConfirmAlertsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[72]
+	mi := &file_parley_v1_chat_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5487,7 +5597,7 @@ func (x *ConfirmAlertsResponse) String() string {
 func (*ConfirmAlertsResponse) ProtoMessage() {}
 
 func (x *ConfirmAlertsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[72]
+	mi := &file_parley_v1_chat_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5500,7 +5610,7 @@ func (x *ConfirmAlertsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmAlertsResponse.ProtoReflect.Descriptor instead.
 func (*ConfirmAlertsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{72}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ConfirmAlertsResponse) GetCount() uint32 {
@@ -5528,7 +5638,7 @@ type GetPresenceRequest struct {
 
 func (x *GetPresenceRequest) Reset() {
 	*x = GetPresenceRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[73]
+	mi := &file_parley_v1_chat_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5540,7 +5650,7 @@ func (x *GetPresenceRequest) String() string {
 func (*GetPresenceRequest) ProtoMessage() {}
 
 func (x *GetPresenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[73]
+	mi := &file_parley_v1_chat_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5553,7 +5663,7 @@ func (x *GetPresenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPresenceRequest.ProtoReflect.Descriptor instead.
 func (*GetPresenceRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{73}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GetPresenceRequest) GetConversation() string {
@@ -5595,7 +5705,7 @@ type GetPresenceResponse struct {
 
 func (x *GetPresenceResponse) Reset() {
 	*x = GetPresenceResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[74]
+	mi := &file_parley_v1_chat_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5607,7 +5717,7 @@ func (x *GetPresenceResponse) String() string {
 func (*GetPresenceResponse) ProtoMessage() {}
 
 func (x *GetPresenceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[74]
+	mi := &file_parley_v1_chat_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5620,7 +5730,7 @@ func (x *GetPresenceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPresenceResponse.ProtoReflect.Descriptor instead.
 func (*GetPresenceResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{74}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GetPresenceResponse) GetOnline() []string {
@@ -5647,7 +5757,7 @@ type SetProfileRequest struct {
 
 func (x *SetProfileRequest) Reset() {
 	*x = SetProfileRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[75]
+	mi := &file_parley_v1_chat_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5659,7 +5769,7 @@ func (x *SetProfileRequest) String() string {
 func (*SetProfileRequest) ProtoMessage() {}
 
 func (x *SetProfileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[75]
+	mi := &file_parley_v1_chat_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5672,7 +5782,7 @@ func (x *SetProfileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetProfileRequest.ProtoReflect.Descriptor instead.
 func (*SetProfileRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{75}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *SetProfileRequest) GetUser() string {
@@ -5714,7 +5824,7 @@ type SetProfileResponse struct {
 
 func (x *SetProfileResponse) Reset() {
 	*x = SetProfileResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[76]
+	mi := &file_parley_v1_chat_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5726,7 +5836,7 @@ func (x *SetProfileResponse) String() string {
 func (*SetProfileResponse) ProtoMessage() {}
 
 func (x *SetProfileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[76]
+	mi := &file_parley_v1_chat_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5739,7 +5849,7 @@ func (x *SetProfileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetProfileResponse.ProtoReflect.Descriptor instead.
 func (*SetProfileResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{76}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *SetProfileResponse) GetWarning() string {
@@ -5760,7 +5870,7 @@ type GetProfileRequest struct {
 
 func (x *GetProfileRequest) Reset() {
 	*x = GetProfileRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[77]
+	mi := &file_parley_v1_chat_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5772,7 +5882,7 @@ func (x *GetProfileRequest) String() string {
 func (*GetProfileRequest) ProtoMessage() {}
 
 func (x *GetProfileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[77]
+	mi := &file_parley_v1_chat_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5785,7 +5895,7 @@ func (x *GetProfileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProfileRequest.ProtoReflect.Descriptor instead.
 func (*GetProfileRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{77}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GetProfileRequest) GetUser() string {
@@ -5817,7 +5927,7 @@ type GetProfileResponse struct {
 
 func (x *GetProfileResponse) Reset() {
 	*x = GetProfileResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[78]
+	mi := &file_parley_v1_chat_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5829,7 +5939,7 @@ func (x *GetProfileResponse) String() string {
 func (*GetProfileResponse) ProtoMessage() {}
 
 func (x *GetProfileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[78]
+	mi := &file_parley_v1_chat_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5842,7 +5952,7 @@ func (x *GetProfileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProfileResponse.ProtoReflect.Descriptor instead.
 func (*GetProfileResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{78}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *GetProfileResponse) GetItems() map[string]string {
@@ -5911,7 +6021,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_parley_v1_chat_proto_msgTypes[79]
+	mi := &file_parley_v1_chat_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5923,7 +6033,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[79]
+	mi := &file_parley_v1_chat_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5936,7 +6046,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{79}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Device) GetId() string {
@@ -5999,7 +6109,7 @@ type ConfirmByLinkRequest struct {
 
 func (x *ConfirmByLinkRequest) Reset() {
 	*x = ConfirmByLinkRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[80]
+	mi := &file_parley_v1_chat_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6011,7 +6121,7 @@ func (x *ConfirmByLinkRequest) String() string {
 func (*ConfirmByLinkRequest) ProtoMessage() {}
 
 func (x *ConfirmByLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[80]
+	mi := &file_parley_v1_chat_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6024,7 +6134,7 @@ func (x *ConfirmByLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmByLinkRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmByLinkRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{80}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ConfirmByLinkRequest) GetSecret() string {
@@ -6043,7 +6153,7 @@ type ConfirmByLinkResponse struct {
 
 func (x *ConfirmByLinkResponse) Reset() {
 	*x = ConfirmByLinkResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[81]
+	mi := &file_parley_v1_chat_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6055,7 +6165,7 @@ func (x *ConfirmByLinkResponse) String() string {
 func (*ConfirmByLinkResponse) ProtoMessage() {}
 
 func (x *ConfirmByLinkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[81]
+	mi := &file_parley_v1_chat_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6068,7 +6178,7 @@ func (x *ConfirmByLinkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmByLinkResponse.ProtoReflect.Descriptor instead.
 func (*ConfirmByLinkResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{81}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{83}
 }
 
 // TestDeviceRequest names a device.
@@ -6084,7 +6194,7 @@ type TestDeviceRequest struct {
 
 func (x *TestDeviceRequest) Reset() {
 	*x = TestDeviceRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[82]
+	mi := &file_parley_v1_chat_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6096,7 +6206,7 @@ func (x *TestDeviceRequest) String() string {
 func (*TestDeviceRequest) ProtoMessage() {}
 
 func (x *TestDeviceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[82]
+	mi := &file_parley_v1_chat_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6109,7 +6219,7 @@ func (x *TestDeviceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestDeviceRequest.ProtoReflect.Descriptor instead.
 func (*TestDeviceRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{82}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *TestDeviceRequest) GetUser() string {
@@ -6139,7 +6249,7 @@ type TestDeviceResponse struct {
 
 func (x *TestDeviceResponse) Reset() {
 	*x = TestDeviceResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[83]
+	mi := &file_parley_v1_chat_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6151,7 +6261,7 @@ func (x *TestDeviceResponse) String() string {
 func (*TestDeviceResponse) ProtoMessage() {}
 
 func (x *TestDeviceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[83]
+	mi := &file_parley_v1_chat_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6164,7 +6274,7 @@ func (x *TestDeviceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestDeviceResponse.ProtoReflect.Descriptor instead.
 func (*TestDeviceResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{83}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *TestDeviceResponse) GetAccepted() bool {
@@ -6201,7 +6311,7 @@ type SearchRequest struct {
 
 func (x *SearchRequest) Reset() {
 	*x = SearchRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[84]
+	mi := &file_parley_v1_chat_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6213,7 +6323,7 @@ func (x *SearchRequest) String() string {
 func (*SearchRequest) ProtoMessage() {}
 
 func (x *SearchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[84]
+	mi := &file_parley_v1_chat_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6226,7 +6336,7 @@ func (x *SearchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchRequest.ProtoReflect.Descriptor instead.
 func (*SearchRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{84}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *SearchRequest) GetQuery() string {
@@ -6277,7 +6387,7 @@ type SearchResponse struct {
 
 func (x *SearchResponse) Reset() {
 	*x = SearchResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[85]
+	mi := &file_parley_v1_chat_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6289,7 +6399,7 @@ func (x *SearchResponse) String() string {
 func (*SearchResponse) ProtoMessage() {}
 
 func (x *SearchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[85]
+	mi := &file_parley_v1_chat_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6302,7 +6412,7 @@ func (x *SearchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchResponse.ProtoReflect.Descriptor instead.
 func (*SearchResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{85}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *SearchResponse) GetMessages() []*Message {
@@ -6332,7 +6442,7 @@ type CreateInvitationRequest struct {
 
 func (x *CreateInvitationRequest) Reset() {
 	*x = CreateInvitationRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[86]
+	mi := &file_parley_v1_chat_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6344,7 +6454,7 @@ func (x *CreateInvitationRequest) String() string {
 func (*CreateInvitationRequest) ProtoMessage() {}
 
 func (x *CreateInvitationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[86]
+	mi := &file_parley_v1_chat_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6357,7 +6467,7 @@ func (x *CreateInvitationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateInvitationRequest.ProtoReflect.Descriptor instead.
 func (*CreateInvitationRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{86}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CreateInvitationRequest) GetUses() uint32 {
@@ -6389,7 +6499,7 @@ type CreateInvitationResponse struct {
 
 func (x *CreateInvitationResponse) Reset() {
 	*x = CreateInvitationResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[87]
+	mi := &file_parley_v1_chat_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6401,7 +6511,7 @@ func (x *CreateInvitationResponse) String() string {
 func (*CreateInvitationResponse) ProtoMessage() {}
 
 func (x *CreateInvitationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[87]
+	mi := &file_parley_v1_chat_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6414,7 +6524,7 @@ func (x *CreateInvitationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateInvitationResponse.ProtoReflect.Descriptor instead.
 func (*CreateInvitationResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{87}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *CreateInvitationResponse) GetCode() string {
@@ -6449,7 +6559,7 @@ type ListInvitationsRequest struct {
 
 func (x *ListInvitationsRequest) Reset() {
 	*x = ListInvitationsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[88]
+	mi := &file_parley_v1_chat_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6461,7 +6571,7 @@ func (x *ListInvitationsRequest) String() string {
 func (*ListInvitationsRequest) ProtoMessage() {}
 
 func (x *ListInvitationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[88]
+	mi := &file_parley_v1_chat_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6474,7 +6584,7 @@ func (x *ListInvitationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInvitationsRequest.ProtoReflect.Descriptor instead.
 func (*ListInvitationsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{88}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ListInvitationsRequest) GetPageToken() string {
@@ -6497,7 +6607,7 @@ type ListInvitationsResponse struct {
 
 func (x *ListInvitationsResponse) Reset() {
 	*x = ListInvitationsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[89]
+	mi := &file_parley_v1_chat_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6509,7 +6619,7 @@ func (x *ListInvitationsResponse) String() string {
 func (*ListInvitationsResponse) ProtoMessage() {}
 
 func (x *ListInvitationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[89]
+	mi := &file_parley_v1_chat_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6522,7 +6632,7 @@ func (x *ListInvitationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInvitationsResponse.ProtoReflect.Descriptor instead.
 func (*ListInvitationsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{89}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ListInvitationsResponse) GetInvitations() []*Invitation {
@@ -6558,7 +6668,7 @@ type Invitation struct {
 
 func (x *Invitation) Reset() {
 	*x = Invitation{}
-	mi := &file_parley_v1_chat_proto_msgTypes[90]
+	mi := &file_parley_v1_chat_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6570,7 +6680,7 @@ func (x *Invitation) String() string {
 func (*Invitation) ProtoMessage() {}
 
 func (x *Invitation) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[90]
+	mi := &file_parley_v1_chat_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6583,7 +6693,7 @@ func (x *Invitation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invitation.ProtoReflect.Descriptor instead.
 func (*Invitation) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{90}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Invitation) GetInvitationId() string {
@@ -6634,7 +6744,7 @@ type RevokeInvitationRequest struct {
 
 func (x *RevokeInvitationRequest) Reset() {
 	*x = RevokeInvitationRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[91]
+	mi := &file_parley_v1_chat_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6646,7 +6756,7 @@ func (x *RevokeInvitationRequest) String() string {
 func (*RevokeInvitationRequest) ProtoMessage() {}
 
 func (x *RevokeInvitationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[91]
+	mi := &file_parley_v1_chat_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6659,7 +6769,7 @@ func (x *RevokeInvitationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeInvitationRequest.ProtoReflect.Descriptor instead.
 func (*RevokeInvitationRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{91}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RevokeInvitationRequest) GetInvitationId() string {
@@ -6685,7 +6795,7 @@ type RevokeInvitationResponse struct {
 
 func (x *RevokeInvitationResponse) Reset() {
 	*x = RevokeInvitationResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[92]
+	mi := &file_parley_v1_chat_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6697,7 +6807,7 @@ func (x *RevokeInvitationResponse) String() string {
 func (*RevokeInvitationResponse) ProtoMessage() {}
 
 func (x *RevokeInvitationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[92]
+	mi := &file_parley_v1_chat_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6710,7 +6820,7 @@ func (x *RevokeInvitationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeInvitationResponse.ProtoReflect.Descriptor instead.
 func (*RevokeInvitationResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{92}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{94}
 }
 
 // ListAccountsRequest asks for a page of accounts.
@@ -6726,7 +6836,7 @@ type ListAccountsRequest struct {
 
 func (x *ListAccountsRequest) Reset() {
 	*x = ListAccountsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[93]
+	mi := &file_parley_v1_chat_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6738,7 +6848,7 @@ func (x *ListAccountsRequest) String() string {
 func (*ListAccountsRequest) ProtoMessage() {}
 
 func (x *ListAccountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[93]
+	mi := &file_parley_v1_chat_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6751,7 +6861,7 @@ func (x *ListAccountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccountsRequest.ProtoReflect.Descriptor instead.
 func (*ListAccountsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{93}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ListAccountsRequest) GetPattern() string {
@@ -6781,7 +6891,7 @@ type ListAccountsResponse struct {
 
 func (x *ListAccountsResponse) Reset() {
 	*x = ListAccountsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[94]
+	mi := &file_parley_v1_chat_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6793,7 +6903,7 @@ func (x *ListAccountsResponse) String() string {
 func (*ListAccountsResponse) ProtoMessage() {}
 
 func (x *ListAccountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[94]
+	mi := &file_parley_v1_chat_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6806,7 +6916,7 @@ func (x *ListAccountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccountsResponse.ProtoReflect.Descriptor instead.
 func (*ListAccountsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{94}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ListAccountsResponse) GetAccounts() []*Account {
@@ -6851,7 +6961,7 @@ type Account struct {
 
 func (x *Account) Reset() {
 	*x = Account{}
-	mi := &file_parley_v1_chat_proto_msgTypes[95]
+	mi := &file_parley_v1_chat_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6863,7 +6973,7 @@ func (x *Account) String() string {
 func (*Account) ProtoMessage() {}
 
 func (x *Account) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[95]
+	mi := &file_parley_v1_chat_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6876,7 +6986,7 @@ func (x *Account) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Account.ProtoReflect.Descriptor instead.
 func (*Account) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{95}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Account) GetName() string {
@@ -6957,7 +7067,7 @@ type SetDisabledRequest struct {
 
 func (x *SetDisabledRequest) Reset() {
 	*x = SetDisabledRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[96]
+	mi := &file_parley_v1_chat_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6969,7 +7079,7 @@ func (x *SetDisabledRequest) String() string {
 func (*SetDisabledRequest) ProtoMessage() {}
 
 func (x *SetDisabledRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[96]
+	mi := &file_parley_v1_chat_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6982,7 +7092,7 @@ func (x *SetDisabledRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetDisabledRequest.ProtoReflect.Descriptor instead.
 func (*SetDisabledRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{96}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SetDisabledRequest) GetUser() string {
@@ -7017,7 +7127,7 @@ type SetDisabledResponse struct {
 
 func (x *SetDisabledResponse) Reset() {
 	*x = SetDisabledResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[97]
+	mi := &file_parley_v1_chat_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7029,7 +7139,7 @@ func (x *SetDisabledResponse) String() string {
 func (*SetDisabledResponse) ProtoMessage() {}
 
 func (x *SetDisabledResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[97]
+	mi := &file_parley_v1_chat_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7042,7 +7152,7 @@ func (x *SetDisabledResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetDisabledResponse.ProtoReflect.Descriptor instead.
 func (*SetDisabledResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{97}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SetDisabledResponse) GetWarning() string {
@@ -7061,7 +7171,7 @@ type EnableBrowserPushRequest struct {
 
 func (x *EnableBrowserPushRequest) Reset() {
 	*x = EnableBrowserPushRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[98]
+	mi := &file_parley_v1_chat_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7073,7 +7183,7 @@ func (x *EnableBrowserPushRequest) String() string {
 func (*EnableBrowserPushRequest) ProtoMessage() {}
 
 func (x *EnableBrowserPushRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[98]
+	mi := &file_parley_v1_chat_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7086,7 +7196,7 @@ func (x *EnableBrowserPushRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnableBrowserPushRequest.ProtoReflect.Descriptor instead.
 func (*EnableBrowserPushRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{98}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{100}
 }
 
 // EnableBrowserPushResponse confirms the change.
@@ -7098,7 +7208,7 @@ type EnableBrowserPushResponse struct {
 
 func (x *EnableBrowserPushResponse) Reset() {
 	*x = EnableBrowserPushResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[99]
+	mi := &file_parley_v1_chat_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7110,7 +7220,7 @@ func (x *EnableBrowserPushResponse) String() string {
 func (*EnableBrowserPushResponse) ProtoMessage() {}
 
 func (x *EnableBrowserPushResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[99]
+	mi := &file_parley_v1_chat_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7123,7 +7233,7 @@ func (x *EnableBrowserPushResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnableBrowserPushResponse.ProtoReflect.Descriptor instead.
 func (*EnableBrowserPushResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{99}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{101}
 }
 
 // CreateResetLinkRequest describes a new reset link.
@@ -7139,7 +7249,7 @@ type CreateResetLinkRequest struct {
 
 func (x *CreateResetLinkRequest) Reset() {
 	*x = CreateResetLinkRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[100]
+	mi := &file_parley_v1_chat_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7151,7 +7261,7 @@ func (x *CreateResetLinkRequest) String() string {
 func (*CreateResetLinkRequest) ProtoMessage() {}
 
 func (x *CreateResetLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[100]
+	mi := &file_parley_v1_chat_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7164,7 +7274,7 @@ func (x *CreateResetLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResetLinkRequest.ProtoReflect.Descriptor instead.
 func (*CreateResetLinkRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{100}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *CreateResetLinkRequest) GetUser() string {
@@ -7194,7 +7304,7 @@ type CreateResetLinkResponse struct {
 
 func (x *CreateResetLinkResponse) Reset() {
 	*x = CreateResetLinkResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[101]
+	mi := &file_parley_v1_chat_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7206,7 +7316,7 @@ func (x *CreateResetLinkResponse) String() string {
 func (*CreateResetLinkResponse) ProtoMessage() {}
 
 func (x *CreateResetLinkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[101]
+	mi := &file_parley_v1_chat_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7219,7 +7329,7 @@ func (x *CreateResetLinkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResetLinkResponse.ProtoReflect.Descriptor instead.
 func (*CreateResetLinkResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{101}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *CreateResetLinkResponse) GetCode() string {
@@ -7253,7 +7363,7 @@ type ResetPasswordRequest struct {
 
 func (x *ResetPasswordRequest) Reset() {
 	*x = ResetPasswordRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[102]
+	mi := &file_parley_v1_chat_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7265,7 +7375,7 @@ func (x *ResetPasswordRequest) String() string {
 func (*ResetPasswordRequest) ProtoMessage() {}
 
 func (x *ResetPasswordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[102]
+	mi := &file_parley_v1_chat_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7278,7 +7388,7 @@ func (x *ResetPasswordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetPasswordRequest.ProtoReflect.Descriptor instead.
 func (*ResetPasswordRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{102}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ResetPasswordRequest) GetUser() string {
@@ -7318,7 +7428,7 @@ type ResetPasswordResponse struct {
 
 func (x *ResetPasswordResponse) Reset() {
 	*x = ResetPasswordResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[103]
+	mi := &file_parley_v1_chat_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7330,7 +7440,7 @@ func (x *ResetPasswordResponse) String() string {
 func (*ResetPasswordResponse) ProtoMessage() {}
 
 func (x *ResetPasswordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[103]
+	mi := &file_parley_v1_chat_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7343,7 +7453,7 @@ func (x *ResetPasswordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetPasswordResponse.ProtoReflect.Descriptor instead.
 func (*ResetPasswordResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{103}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{105}
 }
 
 // BeginSSOLoginRequest says where the provider shall send the browser back to.
@@ -7357,7 +7467,7 @@ type BeginSSOLoginRequest struct {
 
 func (x *BeginSSOLoginRequest) Reset() {
 	*x = BeginSSOLoginRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[104]
+	mi := &file_parley_v1_chat_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7369,7 +7479,7 @@ func (x *BeginSSOLoginRequest) String() string {
 func (*BeginSSOLoginRequest) ProtoMessage() {}
 
 func (x *BeginSSOLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[104]
+	mi := &file_parley_v1_chat_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7382,7 +7492,7 @@ func (x *BeginSSOLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginSSOLoginRequest.ProtoReflect.Descriptor instead.
 func (*BeginSSOLoginRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{104}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *BeginSSOLoginRequest) GetRedirectUri() string {
@@ -7409,7 +7519,7 @@ type BeginSSOLoginResponse struct {
 
 func (x *BeginSSOLoginResponse) Reset() {
 	*x = BeginSSOLoginResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[105]
+	mi := &file_parley_v1_chat_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7421,7 +7531,7 @@ func (x *BeginSSOLoginResponse) String() string {
 func (*BeginSSOLoginResponse) ProtoMessage() {}
 
 func (x *BeginSSOLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[105]
+	mi := &file_parley_v1_chat_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7434,7 +7544,7 @@ func (x *BeginSSOLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginSSOLoginResponse.ProtoReflect.Descriptor instead.
 func (*BeginSSOLoginResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{105}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *BeginSSOLoginResponse) GetUrl() string {
@@ -7482,7 +7592,7 @@ type FinishSSOLoginRequest struct {
 
 func (x *FinishSSOLoginRequest) Reset() {
 	*x = FinishSSOLoginRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[106]
+	mi := &file_parley_v1_chat_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7494,7 +7604,7 @@ func (x *FinishSSOLoginRequest) String() string {
 func (*FinishSSOLoginRequest) ProtoMessage() {}
 
 func (x *FinishSSOLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[106]
+	mi := &file_parley_v1_chat_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7507,7 +7617,7 @@ func (x *FinishSSOLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishSSOLoginRequest.ProtoReflect.Descriptor instead.
 func (*FinishSSOLoginRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{106}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *FinishSSOLoginRequest) GetRedirectUri() string {
@@ -7555,7 +7665,7 @@ type FinishSSOLoginResponse struct {
 
 func (x *FinishSSOLoginResponse) Reset() {
 	*x = FinishSSOLoginResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[107]
+	mi := &file_parley_v1_chat_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7567,7 +7677,7 @@ func (x *FinishSSOLoginResponse) String() string {
 func (*FinishSSOLoginResponse) ProtoMessage() {}
 
 func (x *FinishSSOLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[107]
+	mi := &file_parley_v1_chat_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7580,7 +7690,7 @@ func (x *FinishSSOLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishSSOLoginResponse.ProtoReflect.Descriptor instead.
 func (*FinishSSOLoginResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{107}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *FinishSSOLoginResponse) GetProof() string {
@@ -7624,7 +7734,7 @@ type SSOLoginRequest struct {
 
 func (x *SSOLoginRequest) Reset() {
 	*x = SSOLoginRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[108]
+	mi := &file_parley_v1_chat_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7636,7 +7746,7 @@ func (x *SSOLoginRequest) String() string {
 func (*SSOLoginRequest) ProtoMessage() {}
 
 func (x *SSOLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[108]
+	mi := &file_parley_v1_chat_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7649,7 +7759,7 @@ func (x *SSOLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SSOLoginRequest.ProtoReflect.Descriptor instead.
 func (*SSOLoginRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{108}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SSOLoginRequest) GetProof() string {
@@ -7681,7 +7791,7 @@ type SSOLoginResponse struct {
 
 func (x *SSOLoginResponse) Reset() {
 	*x = SSOLoginResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[109]
+	mi := &file_parley_v1_chat_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7693,7 +7803,7 @@ func (x *SSOLoginResponse) String() string {
 func (*SSOLoginResponse) ProtoMessage() {}
 
 func (x *SSOLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[109]
+	mi := &file_parley_v1_chat_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7706,7 +7816,7 @@ func (x *SSOLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SSOLoginResponse.ProtoReflect.Descriptor instead.
 func (*SSOLoginResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{109}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SSOLoginResponse) GetUser() string {
@@ -7743,7 +7853,7 @@ type LinkSSOIdentityRequest struct {
 
 func (x *LinkSSOIdentityRequest) Reset() {
 	*x = LinkSSOIdentityRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[110]
+	mi := &file_parley_v1_chat_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7755,7 +7865,7 @@ func (x *LinkSSOIdentityRequest) String() string {
 func (*LinkSSOIdentityRequest) ProtoMessage() {}
 
 func (x *LinkSSOIdentityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[110]
+	mi := &file_parley_v1_chat_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7768,7 +7878,7 @@ func (x *LinkSSOIdentityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkSSOIdentityRequest.ProtoReflect.Descriptor instead.
 func (*LinkSSOIdentityRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{110}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *LinkSSOIdentityRequest) GetUser() string {
@@ -7794,7 +7904,7 @@ type LinkSSOIdentityResponse struct {
 
 func (x *LinkSSOIdentityResponse) Reset() {
 	*x = LinkSSOIdentityResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[111]
+	mi := &file_parley_v1_chat_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7806,7 +7916,7 @@ func (x *LinkSSOIdentityResponse) String() string {
 func (*LinkSSOIdentityResponse) ProtoMessage() {}
 
 func (x *LinkSSOIdentityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[111]
+	mi := &file_parley_v1_chat_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7819,7 +7929,7 @@ func (x *LinkSSOIdentityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkSSOIdentityResponse.ProtoReflect.Descriptor instead.
 func (*LinkSSOIdentityResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{111}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{113}
 }
 
 var File_parley_v1_chat_proto protoreflect.FileDescriptor
@@ -7960,6 +8070,12 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\btoken_id\x18\x02 \x01(\tR\atokenId\x12\x12\n" +
 	"\x04room\x18\x03 \x01(\tR\x04room\"/\n" +
 	"\x13RevokeTokenResponse\x12\x18\n" +
+	"\awarning\x18\x01 \x01(\tR\awarning\"i\n" +
+	"\x13AdoptWebhookRequest\x12\x12\n" +
+	"\x04room\x18\x01 \x01(\tR\x04room\x12\x19\n" +
+	"\btoken_id\x18\x02 \x01(\tR\atokenId\x12#\n" +
+	"\x04once\x18\x03 \x01(\v2\x0f.parley.v1.OnceR\x04once\"0\n" +
+	"\x14AdoptWebhookResponse\x12\x18\n" +
 	"\awarning\x18\x01 \x01(\tR\awarning\"\x12\n" +
 	"\x10GetTicketRequest\"+\n" +
 	"\x11GetTicketResponse\x12\x16\n" +
@@ -8394,7 +8510,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x10ROOM_ROLE_MEMBER\x10\x03\x12\x15\n" +
 	"\x11ROOM_ROLE_SPEAKER\x10\x06\x12\x17\n" +
 	"\x13ROOM_ROLE_MODERATOR\x10\x04\x12\x13\n" +
-	"\x0fROOM_ROLE_OWNER\x10\x052\x8a\x1c\n" +
+	"\x0fROOM_ROLE_OWNER\x10\x052\xdb\x1c\n" +
 	"\vChatService\x12I\n" +
 	"\n" +
 	"CreateUser\x12\x1c.parley.v1.CreateUserRequest\x1a\x1d.parley.v1.CreateUserResponse\x12I\n" +
@@ -8411,7 +8527,8 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"IssueToken\x12\x1c.parley.v1.IssueTokenRequest\x1a\x1d.parley.v1.IssueTokenResponse\x12I\n" +
 	"\n" +
 	"ListTokens\x12\x1c.parley.v1.ListTokensRequest\x1a\x1d.parley.v1.ListTokensResponse\x12L\n" +
-	"\vRevokeToken\x12\x1d.parley.v1.RevokeTokenRequest\x1a\x1e.parley.v1.RevokeTokenResponse\x12F\n" +
+	"\vRevokeToken\x12\x1d.parley.v1.RevokeTokenRequest\x1a\x1e.parley.v1.RevokeTokenResponse\x12O\n" +
+	"\fAdoptWebhook\x12\x1e.parley.v1.AdoptWebhookRequest\x1a\x1f.parley.v1.AdoptWebhookResponse\x12F\n" +
 	"\tGetTicket\x12\x1b.parley.v1.GetTicketRequest\x1a\x1c.parley.v1.GetTicketResponse\x12F\n" +
 	"\tGetPolicy\x12\x1b.parley.v1.GetPolicyRequest\x1a\x1c.parley.v1.GetPolicyResponse\x12I\n" +
 	"\n" +
@@ -8468,7 +8585,7 @@ func file_parley_v1_chat_proto_rawDescGZIP() []byte {
 }
 
 var file_parley_v1_chat_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 116)
+var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 118)
 var file_parley_v1_chat_proto_goTypes = []any{
 	(Scope)(0),                        // 0: parley.v1.Scope
 	(Role)(0),                         // 1: parley.v1.Role
@@ -8501,261 +8618,266 @@ var file_parley_v1_chat_proto_goTypes = []any{
 	(*ListTokensResponse)(nil),        // 28: parley.v1.ListTokensResponse
 	(*RevokeTokenRequest)(nil),        // 29: parley.v1.RevokeTokenRequest
 	(*RevokeTokenResponse)(nil),       // 30: parley.v1.RevokeTokenResponse
-	(*GetTicketRequest)(nil),          // 31: parley.v1.GetTicketRequest
-	(*GetTicketResponse)(nil),         // 32: parley.v1.GetTicketResponse
-	(*GetPolicyRequest)(nil),          // 33: parley.v1.GetPolicyRequest
-	(*GetPolicyResponse)(nil),         // 34: parley.v1.GetPolicyResponse
-	(*ClusterStatusRequest)(nil),      // 35: parley.v1.ClusterStatusRequest
-	(*ClusterStatusResponse)(nil),     // 36: parley.v1.ClusterStatusResponse
-	(*RoundTrip)(nil),                 // 37: parley.v1.RoundTrip
-	(*Election)(nil),                  // 38: parley.v1.Election
-	(*Member)(nil),                    // 39: parley.v1.Member
-	(*RoomSettings)(nil),              // 40: parley.v1.RoomSettings
-	(*RoomMember)(nil),                // 41: parley.v1.RoomMember
-	(*CreateRoomRequest)(nil),         // 42: parley.v1.CreateRoomRequest
-	(*CreateRoomResponse)(nil),        // 43: parley.v1.CreateRoomResponse
-	(*RoomChange)(nil),                // 44: parley.v1.RoomChange
-	(*SetRoomRequest)(nil),            // 45: parley.v1.SetRoomRequest
-	(*SetRoomResponse)(nil),           // 46: parley.v1.SetRoomResponse
-	(*DeleteRoomRequest)(nil),         // 47: parley.v1.DeleteRoomRequest
-	(*DeleteRoomResponse)(nil),        // 48: parley.v1.DeleteRoomResponse
-	(*SetRoleRequest)(nil),            // 49: parley.v1.SetRoleRequest
-	(*SetRoleResponse)(nil),           // 50: parley.v1.SetRoleResponse
-	(*ListRoomsRequest)(nil),          // 51: parley.v1.ListRoomsRequest
-	(*ListRoomsResponse)(nil),         // 52: parley.v1.ListRoomsResponse
-	(*RoomSummary)(nil),               // 53: parley.v1.RoomSummary
-	(*GetRoomRequest)(nil),            // 54: parley.v1.GetRoomRequest
-	(*GetRoomResponse)(nil),           // 55: parley.v1.GetRoomResponse
-	(*HistoryRequest)(nil),            // 56: parley.v1.HistoryRequest
-	(*HistoryResponse)(nil),           // 57: parley.v1.HistoryResponse
-	(*ListConversationsRequest)(nil),  // 58: parley.v1.ListConversationsRequest
-	(*Conversation)(nil),              // 59: parley.v1.Conversation
-	(*ListConversationsResponse)(nil), // 60: parley.v1.ListConversationsResponse
-	(*MarkRequest)(nil),               // 61: parley.v1.MarkRequest
-	(*MarkResponse)(nil),              // 62: parley.v1.MarkResponse
-	(*Report)(nil),                    // 63: parley.v1.Report
-	(*Recipient)(nil),                 // 64: parley.v1.Recipient
-	(*GetReportRequest)(nil),          // 65: parley.v1.GetReportRequest
-	(*GetReportResponse)(nil),         // 66: parley.v1.GetReportResponse
-	(*PreviewReportRequest)(nil),      // 67: parley.v1.PreviewReportRequest
-	(*PreviewReportResponse)(nil),     // 68: parley.v1.PreviewReportResponse
-	(*ListUrgentRequest)(nil),         // 69: parley.v1.ListUrgentRequest
-	(*ListUrgentResponse)(nil),        // 70: parley.v1.ListUrgentResponse
-	(*ListAlertsRequest)(nil),         // 71: parley.v1.ListAlertsRequest
-	(*ListAlertsResponse)(nil),        // 72: parley.v1.ListAlertsResponse
-	(*Alert)(nil),                     // 73: parley.v1.Alert
-	(*ConfirmAlertsRequest)(nil),      // 74: parley.v1.ConfirmAlertsRequest
-	(*ConfirmAlertsResponse)(nil),     // 75: parley.v1.ConfirmAlertsResponse
-	(*GetPresenceRequest)(nil),        // 76: parley.v1.GetPresenceRequest
-	(*GetPresenceResponse)(nil),       // 77: parley.v1.GetPresenceResponse
-	(*SetProfileRequest)(nil),         // 78: parley.v1.SetProfileRequest
-	(*SetProfileResponse)(nil),        // 79: parley.v1.SetProfileResponse
-	(*GetProfileRequest)(nil),         // 80: parley.v1.GetProfileRequest
-	(*GetProfileResponse)(nil),        // 81: parley.v1.GetProfileResponse
-	(*Device)(nil),                    // 82: parley.v1.Device
-	(*ConfirmByLinkRequest)(nil),      // 83: parley.v1.ConfirmByLinkRequest
-	(*ConfirmByLinkResponse)(nil),     // 84: parley.v1.ConfirmByLinkResponse
-	(*TestDeviceRequest)(nil),         // 85: parley.v1.TestDeviceRequest
-	(*TestDeviceResponse)(nil),        // 86: parley.v1.TestDeviceResponse
-	(*SearchRequest)(nil),             // 87: parley.v1.SearchRequest
-	(*SearchResponse)(nil),            // 88: parley.v1.SearchResponse
-	(*CreateInvitationRequest)(nil),   // 89: parley.v1.CreateInvitationRequest
-	(*CreateInvitationResponse)(nil),  // 90: parley.v1.CreateInvitationResponse
-	(*ListInvitationsRequest)(nil),    // 91: parley.v1.ListInvitationsRequest
-	(*ListInvitationsResponse)(nil),   // 92: parley.v1.ListInvitationsResponse
-	(*Invitation)(nil),                // 93: parley.v1.Invitation
-	(*RevokeInvitationRequest)(nil),   // 94: parley.v1.RevokeInvitationRequest
-	(*RevokeInvitationResponse)(nil),  // 95: parley.v1.RevokeInvitationResponse
-	(*ListAccountsRequest)(nil),       // 96: parley.v1.ListAccountsRequest
-	(*ListAccountsResponse)(nil),      // 97: parley.v1.ListAccountsResponse
-	(*Account)(nil),                   // 98: parley.v1.Account
-	(*SetDisabledRequest)(nil),        // 99: parley.v1.SetDisabledRequest
-	(*SetDisabledResponse)(nil),       // 100: parley.v1.SetDisabledResponse
-	(*EnableBrowserPushRequest)(nil),  // 101: parley.v1.EnableBrowserPushRequest
-	(*EnableBrowserPushResponse)(nil), // 102: parley.v1.EnableBrowserPushResponse
-	(*CreateResetLinkRequest)(nil),    // 103: parley.v1.CreateResetLinkRequest
-	(*CreateResetLinkResponse)(nil),   // 104: parley.v1.CreateResetLinkResponse
-	(*ResetPasswordRequest)(nil),      // 105: parley.v1.ResetPasswordRequest
-	(*ResetPasswordResponse)(nil),     // 106: parley.v1.ResetPasswordResponse
-	(*BeginSSOLoginRequest)(nil),      // 107: parley.v1.BeginSSOLoginRequest
-	(*BeginSSOLoginResponse)(nil),     // 108: parley.v1.BeginSSOLoginResponse
-	(*FinishSSOLoginRequest)(nil),     // 109: parley.v1.FinishSSOLoginRequest
-	(*FinishSSOLoginResponse)(nil),    // 110: parley.v1.FinishSSOLoginResponse
-	(*SSOLoginRequest)(nil),           // 111: parley.v1.SSOLoginRequest
-	(*SSOLoginResponse)(nil),          // 112: parley.v1.SSOLoginResponse
-	(*LinkSSOIdentityRequest)(nil),    // 113: parley.v1.LinkSSOIdentityRequest
-	(*LinkSSOIdentityResponse)(nil),   // 114: parley.v1.LinkSSOIdentityResponse
-	nil,                               // 115: parley.v1.Message.AttributesEntry
-	nil,                               // 116: parley.v1.SendRequest.AttributesEntry
-	nil,                               // 117: parley.v1.Report.CountsEntry
-	nil,                               // 118: parley.v1.GetProfileResponse.ItemsEntry
-	(*timestamppb.Timestamp)(nil),     // 119: google.protobuf.Timestamp
+	(*AdoptWebhookRequest)(nil),       // 31: parley.v1.AdoptWebhookRequest
+	(*AdoptWebhookResponse)(nil),      // 32: parley.v1.AdoptWebhookResponse
+	(*GetTicketRequest)(nil),          // 33: parley.v1.GetTicketRequest
+	(*GetTicketResponse)(nil),         // 34: parley.v1.GetTicketResponse
+	(*GetPolicyRequest)(nil),          // 35: parley.v1.GetPolicyRequest
+	(*GetPolicyResponse)(nil),         // 36: parley.v1.GetPolicyResponse
+	(*ClusterStatusRequest)(nil),      // 37: parley.v1.ClusterStatusRequest
+	(*ClusterStatusResponse)(nil),     // 38: parley.v1.ClusterStatusResponse
+	(*RoundTrip)(nil),                 // 39: parley.v1.RoundTrip
+	(*Election)(nil),                  // 40: parley.v1.Election
+	(*Member)(nil),                    // 41: parley.v1.Member
+	(*RoomSettings)(nil),              // 42: parley.v1.RoomSettings
+	(*RoomMember)(nil),                // 43: parley.v1.RoomMember
+	(*CreateRoomRequest)(nil),         // 44: parley.v1.CreateRoomRequest
+	(*CreateRoomResponse)(nil),        // 45: parley.v1.CreateRoomResponse
+	(*RoomChange)(nil),                // 46: parley.v1.RoomChange
+	(*SetRoomRequest)(nil),            // 47: parley.v1.SetRoomRequest
+	(*SetRoomResponse)(nil),           // 48: parley.v1.SetRoomResponse
+	(*DeleteRoomRequest)(nil),         // 49: parley.v1.DeleteRoomRequest
+	(*DeleteRoomResponse)(nil),        // 50: parley.v1.DeleteRoomResponse
+	(*SetRoleRequest)(nil),            // 51: parley.v1.SetRoleRequest
+	(*SetRoleResponse)(nil),           // 52: parley.v1.SetRoleResponse
+	(*ListRoomsRequest)(nil),          // 53: parley.v1.ListRoomsRequest
+	(*ListRoomsResponse)(nil),         // 54: parley.v1.ListRoomsResponse
+	(*RoomSummary)(nil),               // 55: parley.v1.RoomSummary
+	(*GetRoomRequest)(nil),            // 56: parley.v1.GetRoomRequest
+	(*GetRoomResponse)(nil),           // 57: parley.v1.GetRoomResponse
+	(*HistoryRequest)(nil),            // 58: parley.v1.HistoryRequest
+	(*HistoryResponse)(nil),           // 59: parley.v1.HistoryResponse
+	(*ListConversationsRequest)(nil),  // 60: parley.v1.ListConversationsRequest
+	(*Conversation)(nil),              // 61: parley.v1.Conversation
+	(*ListConversationsResponse)(nil), // 62: parley.v1.ListConversationsResponse
+	(*MarkRequest)(nil),               // 63: parley.v1.MarkRequest
+	(*MarkResponse)(nil),              // 64: parley.v1.MarkResponse
+	(*Report)(nil),                    // 65: parley.v1.Report
+	(*Recipient)(nil),                 // 66: parley.v1.Recipient
+	(*GetReportRequest)(nil),          // 67: parley.v1.GetReportRequest
+	(*GetReportResponse)(nil),         // 68: parley.v1.GetReportResponse
+	(*PreviewReportRequest)(nil),      // 69: parley.v1.PreviewReportRequest
+	(*PreviewReportResponse)(nil),     // 70: parley.v1.PreviewReportResponse
+	(*ListUrgentRequest)(nil),         // 71: parley.v1.ListUrgentRequest
+	(*ListUrgentResponse)(nil),        // 72: parley.v1.ListUrgentResponse
+	(*ListAlertsRequest)(nil),         // 73: parley.v1.ListAlertsRequest
+	(*ListAlertsResponse)(nil),        // 74: parley.v1.ListAlertsResponse
+	(*Alert)(nil),                     // 75: parley.v1.Alert
+	(*ConfirmAlertsRequest)(nil),      // 76: parley.v1.ConfirmAlertsRequest
+	(*ConfirmAlertsResponse)(nil),     // 77: parley.v1.ConfirmAlertsResponse
+	(*GetPresenceRequest)(nil),        // 78: parley.v1.GetPresenceRequest
+	(*GetPresenceResponse)(nil),       // 79: parley.v1.GetPresenceResponse
+	(*SetProfileRequest)(nil),         // 80: parley.v1.SetProfileRequest
+	(*SetProfileResponse)(nil),        // 81: parley.v1.SetProfileResponse
+	(*GetProfileRequest)(nil),         // 82: parley.v1.GetProfileRequest
+	(*GetProfileResponse)(nil),        // 83: parley.v1.GetProfileResponse
+	(*Device)(nil),                    // 84: parley.v1.Device
+	(*ConfirmByLinkRequest)(nil),      // 85: parley.v1.ConfirmByLinkRequest
+	(*ConfirmByLinkResponse)(nil),     // 86: parley.v1.ConfirmByLinkResponse
+	(*TestDeviceRequest)(nil),         // 87: parley.v1.TestDeviceRequest
+	(*TestDeviceResponse)(nil),        // 88: parley.v1.TestDeviceResponse
+	(*SearchRequest)(nil),             // 89: parley.v1.SearchRequest
+	(*SearchResponse)(nil),            // 90: parley.v1.SearchResponse
+	(*CreateInvitationRequest)(nil),   // 91: parley.v1.CreateInvitationRequest
+	(*CreateInvitationResponse)(nil),  // 92: parley.v1.CreateInvitationResponse
+	(*ListInvitationsRequest)(nil),    // 93: parley.v1.ListInvitationsRequest
+	(*ListInvitationsResponse)(nil),   // 94: parley.v1.ListInvitationsResponse
+	(*Invitation)(nil),                // 95: parley.v1.Invitation
+	(*RevokeInvitationRequest)(nil),   // 96: parley.v1.RevokeInvitationRequest
+	(*RevokeInvitationResponse)(nil),  // 97: parley.v1.RevokeInvitationResponse
+	(*ListAccountsRequest)(nil),       // 98: parley.v1.ListAccountsRequest
+	(*ListAccountsResponse)(nil),      // 99: parley.v1.ListAccountsResponse
+	(*Account)(nil),                   // 100: parley.v1.Account
+	(*SetDisabledRequest)(nil),        // 101: parley.v1.SetDisabledRequest
+	(*SetDisabledResponse)(nil),       // 102: parley.v1.SetDisabledResponse
+	(*EnableBrowserPushRequest)(nil),  // 103: parley.v1.EnableBrowserPushRequest
+	(*EnableBrowserPushResponse)(nil), // 104: parley.v1.EnableBrowserPushResponse
+	(*CreateResetLinkRequest)(nil),    // 105: parley.v1.CreateResetLinkRequest
+	(*CreateResetLinkResponse)(nil),   // 106: parley.v1.CreateResetLinkResponse
+	(*ResetPasswordRequest)(nil),      // 107: parley.v1.ResetPasswordRequest
+	(*ResetPasswordResponse)(nil),     // 108: parley.v1.ResetPasswordResponse
+	(*BeginSSOLoginRequest)(nil),      // 109: parley.v1.BeginSSOLoginRequest
+	(*BeginSSOLoginResponse)(nil),     // 110: parley.v1.BeginSSOLoginResponse
+	(*FinishSSOLoginRequest)(nil),     // 111: parley.v1.FinishSSOLoginRequest
+	(*FinishSSOLoginResponse)(nil),    // 112: parley.v1.FinishSSOLoginResponse
+	(*SSOLoginRequest)(nil),           // 113: parley.v1.SSOLoginRequest
+	(*SSOLoginResponse)(nil),          // 114: parley.v1.SSOLoginResponse
+	(*LinkSSOIdentityRequest)(nil),    // 115: parley.v1.LinkSSOIdentityRequest
+	(*LinkSSOIdentityResponse)(nil),   // 116: parley.v1.LinkSSOIdentityResponse
+	nil,                               // 117: parley.v1.Message.AttributesEntry
+	nil,                               // 118: parley.v1.SendRequest.AttributesEntry
+	nil,                               // 119: parley.v1.Report.CountsEntry
+	nil,                               // 120: parley.v1.GetProfileResponse.ItemsEntry
+	(*timestamppb.Timestamp)(nil),     // 121: google.protobuf.Timestamp
 }
 var file_parley_v1_chat_proto_depIdxs = []int32{
-	119, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
-	115, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
+	121, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
+	117, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
 	3,   // 2: parley.v1.CreateUserRequest.once:type_name -> parley.v1.Once
 	3,   // 3: parley.v1.DeleteUserRequest.once:type_name -> parley.v1.Once
 	3,   // 4: parley.v1.SendRequest.once:type_name -> parley.v1.Once
-	116, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
+	118, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
 	4,   // 6: parley.v1.InboxResponse.messages:type_name -> parley.v1.Message
 	3,   // 7: parley.v1.AckRequest.once:type_name -> parley.v1.Once
 	4,   // 8: parley.v1.WatchResponse.message:type_name -> parley.v1.Message
 	19,  // 9: parley.v1.WatchResponse.event:type_name -> parley.v1.Event
-	119, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
+	121, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
 	2,   // 11: parley.v1.Event.role:type_name -> parley.v1.RoomRole
 	2,   // 12: parley.v1.Event.previous_role:type_name -> parley.v1.RoomRole
-	40,  // 13: parley.v1.Event.settings:type_name -> parley.v1.RoomSettings
+	42,  // 13: parley.v1.Event.settings:type_name -> parley.v1.RoomSettings
 	0,   // 14: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
-	119, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
+	121, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
 	0,   // 16: parley.v1.Token.scope:type_name -> parley.v1.Scope
-	119, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	121, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
 	26,  // 18: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
-	39,  // 19: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
-	38,  // 20: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
-	37,  // 21: parley.v1.ClusterStatusResponse.round_trips:type_name -> parley.v1.RoundTrip
-	119, // 22: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
-	1,   // 23: parley.v1.Member.role:type_name -> parley.v1.Role
-	2,   // 24: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
-	40,  // 25: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
-	3,   // 26: parley.v1.CreateRoomRequest.once:type_name -> parley.v1.Once
-	44,  // 27: parley.v1.SetRoomRequest.settings:type_name -> parley.v1.RoomChange
-	3,   // 28: parley.v1.SetRoomRequest.once:type_name -> parley.v1.Once
-	3,   // 29: parley.v1.DeleteRoomRequest.once:type_name -> parley.v1.Once
-	2,   // 30: parley.v1.SetRoleRequest.role:type_name -> parley.v1.RoomRole
-	3,   // 31: parley.v1.SetRoleRequest.once:type_name -> parley.v1.Once
-	53,  // 32: parley.v1.ListRoomsResponse.rooms:type_name -> parley.v1.RoomSummary
-	40,  // 33: parley.v1.RoomSummary.settings:type_name -> parley.v1.RoomSettings
-	40,  // 34: parley.v1.GetRoomResponse.settings:type_name -> parley.v1.RoomSettings
-	41,  // 35: parley.v1.GetRoomResponse.members:type_name -> parley.v1.RoomMember
-	4,   // 36: parley.v1.HistoryResponse.messages:type_name -> parley.v1.Message
-	4,   // 37: parley.v1.Conversation.last:type_name -> parley.v1.Message
-	59,  // 38: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
-	3,   // 39: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
-	4,   // 40: parley.v1.Report.message:type_name -> parley.v1.Message
-	64,  // 41: parley.v1.Report.recipients:type_name -> parley.v1.Recipient
-	117, // 42: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
-	119, // 43: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
-	63,  // 44: parley.v1.GetReportResponse.report:type_name -> parley.v1.Report
-	63,  // 45: parley.v1.PreviewReportResponse.report:type_name -> parley.v1.Report
-	63,  // 46: parley.v1.ListUrgentResponse.reports:type_name -> parley.v1.Report
-	73,  // 47: parley.v1.ListAlertsResponse.alerts:type_name -> parley.v1.Alert
-	119, // 48: parley.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	119, // 49: parley.v1.Alert.confirmed_at:type_name -> google.protobuf.Timestamp
-	3,   // 50: parley.v1.ConfirmAlertsRequest.once:type_name -> parley.v1.Once
-	3,   // 51: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
-	118, // 52: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
-	82,  // 53: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
-	119, // 54: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
-	4,   // 55: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
-	119, // 56: parley.v1.CreateInvitationResponse.expires:type_name -> google.protobuf.Timestamp
-	93,  // 57: parley.v1.ListInvitationsResponse.invitations:type_name -> parley.v1.Invitation
-	119, // 58: parley.v1.Invitation.expires:type_name -> google.protobuf.Timestamp
-	3,   // 59: parley.v1.RevokeInvitationRequest.once:type_name -> parley.v1.Once
-	98,  // 60: parley.v1.ListAccountsResponse.accounts:type_name -> parley.v1.Account
-	119, // 61: parley.v1.Account.reset_expires:type_name -> google.protobuf.Timestamp
-	3,   // 62: parley.v1.SetDisabledRequest.once:type_name -> parley.v1.Once
-	119, // 63: parley.v1.CreateResetLinkResponse.expires:type_name -> google.protobuf.Timestamp
-	3,   // 64: parley.v1.ResetPasswordRequest.once:type_name -> parley.v1.Once
-	5,   // 65: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
-	7,   // 66: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
-	9,   // 67: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
-	11,  // 68: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
-	13,  // 69: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
-	15,  // 70: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
-	17,  // 71: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
-	20,  // 72: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
-	22,  // 73: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
-	24,  // 74: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
-	27,  // 75: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
-	29,  // 76: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
-	31,  // 77: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
-	33,  // 78: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
-	42,  // 79: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
-	45,  // 80: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
-	47,  // 81: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
-	49,  // 82: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
-	51,  // 83: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
-	54,  // 84: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
-	56,  // 85: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
-	87,  // 86: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
-	58,  // 87: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
-	76,  // 88: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
-	61,  // 89: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
-	65,  // 90: parley.v1.ChatService.GetReport:input_type -> parley.v1.GetReportRequest
-	67,  // 91: parley.v1.ChatService.PreviewReport:input_type -> parley.v1.PreviewReportRequest
-	69,  // 92: parley.v1.ChatService.ListUrgent:input_type -> parley.v1.ListUrgentRequest
-	71,  // 93: parley.v1.ChatService.ListAlerts:input_type -> parley.v1.ListAlertsRequest
-	74,  // 94: parley.v1.ChatService.ConfirmAlerts:input_type -> parley.v1.ConfirmAlertsRequest
-	78,  // 95: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
-	80,  // 96: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
-	85,  // 97: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
-	83,  // 98: parley.v1.ChatService.ConfirmByLink:input_type -> parley.v1.ConfirmByLinkRequest
-	89,  // 99: parley.v1.ChatService.CreateInvitation:input_type -> parley.v1.CreateInvitationRequest
-	91,  // 100: parley.v1.ChatService.ListInvitations:input_type -> parley.v1.ListInvitationsRequest
-	94,  // 101: parley.v1.ChatService.RevokeInvitation:input_type -> parley.v1.RevokeInvitationRequest
-	96,  // 102: parley.v1.ChatService.ListAccounts:input_type -> parley.v1.ListAccountsRequest
-	99,  // 103: parley.v1.ChatService.SetDisabled:input_type -> parley.v1.SetDisabledRequest
-	101, // 104: parley.v1.ChatService.EnableBrowserPush:input_type -> parley.v1.EnableBrowserPushRequest
-	103, // 105: parley.v1.ChatService.CreateResetLink:input_type -> parley.v1.CreateResetLinkRequest
-	105, // 106: parley.v1.ChatService.ResetPassword:input_type -> parley.v1.ResetPasswordRequest
-	107, // 107: parley.v1.ChatService.BeginSSOLogin:input_type -> parley.v1.BeginSSOLoginRequest
-	109, // 108: parley.v1.ChatService.FinishSSOLogin:input_type -> parley.v1.FinishSSOLoginRequest
-	111, // 109: parley.v1.ChatService.SSOLogin:input_type -> parley.v1.SSOLoginRequest
-	113, // 110: parley.v1.ChatService.LinkSSOIdentity:input_type -> parley.v1.LinkSSOIdentityRequest
-	35,  // 111: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
-	6,   // 112: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
-	8,   // 113: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
-	10,  // 114: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
-	12,  // 115: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
-	14,  // 116: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
-	16,  // 117: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
-	18,  // 118: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
-	21,  // 119: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
-	23,  // 120: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
-	25,  // 121: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
-	28,  // 122: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
-	30,  // 123: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
-	32,  // 124: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
-	34,  // 125: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
-	43,  // 126: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
-	46,  // 127: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
-	48,  // 128: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
-	50,  // 129: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
-	52,  // 130: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
-	55,  // 131: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
-	57,  // 132: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
-	88,  // 133: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
-	60,  // 134: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
-	77,  // 135: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
-	62,  // 136: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
-	66,  // 137: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
-	68,  // 138: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
-	70,  // 139: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
-	72,  // 140: parley.v1.ChatService.ListAlerts:output_type -> parley.v1.ListAlertsResponse
-	75,  // 141: parley.v1.ChatService.ConfirmAlerts:output_type -> parley.v1.ConfirmAlertsResponse
-	79,  // 142: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
-	81,  // 143: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
-	86,  // 144: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
-	84,  // 145: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
-	90,  // 146: parley.v1.ChatService.CreateInvitation:output_type -> parley.v1.CreateInvitationResponse
-	92,  // 147: parley.v1.ChatService.ListInvitations:output_type -> parley.v1.ListInvitationsResponse
-	95,  // 148: parley.v1.ChatService.RevokeInvitation:output_type -> parley.v1.RevokeInvitationResponse
-	97,  // 149: parley.v1.ChatService.ListAccounts:output_type -> parley.v1.ListAccountsResponse
-	100, // 150: parley.v1.ChatService.SetDisabled:output_type -> parley.v1.SetDisabledResponse
-	102, // 151: parley.v1.ChatService.EnableBrowserPush:output_type -> parley.v1.EnableBrowserPushResponse
-	104, // 152: parley.v1.ChatService.CreateResetLink:output_type -> parley.v1.CreateResetLinkResponse
-	106, // 153: parley.v1.ChatService.ResetPassword:output_type -> parley.v1.ResetPasswordResponse
-	108, // 154: parley.v1.ChatService.BeginSSOLogin:output_type -> parley.v1.BeginSSOLoginResponse
-	110, // 155: parley.v1.ChatService.FinishSSOLogin:output_type -> parley.v1.FinishSSOLoginResponse
-	112, // 156: parley.v1.ChatService.SSOLogin:output_type -> parley.v1.SSOLoginResponse
-	114, // 157: parley.v1.ChatService.LinkSSOIdentity:output_type -> parley.v1.LinkSSOIdentityResponse
-	36,  // 158: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
-	112, // [112:159] is the sub-list for method output_type
-	65,  // [65:112] is the sub-list for method input_type
-	65,  // [65:65] is the sub-list for extension type_name
-	65,  // [65:65] is the sub-list for extension extendee
-	0,   // [0:65] is the sub-list for field type_name
+	3,   // 19: parley.v1.AdoptWebhookRequest.once:type_name -> parley.v1.Once
+	41,  // 20: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
+	40,  // 21: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
+	39,  // 22: parley.v1.ClusterStatusResponse.round_trips:type_name -> parley.v1.RoundTrip
+	121, // 23: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
+	1,   // 24: parley.v1.Member.role:type_name -> parley.v1.Role
+	2,   // 25: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
+	42,  // 26: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
+	3,   // 27: parley.v1.CreateRoomRequest.once:type_name -> parley.v1.Once
+	46,  // 28: parley.v1.SetRoomRequest.settings:type_name -> parley.v1.RoomChange
+	3,   // 29: parley.v1.SetRoomRequest.once:type_name -> parley.v1.Once
+	3,   // 30: parley.v1.DeleteRoomRequest.once:type_name -> parley.v1.Once
+	2,   // 31: parley.v1.SetRoleRequest.role:type_name -> parley.v1.RoomRole
+	3,   // 32: parley.v1.SetRoleRequest.once:type_name -> parley.v1.Once
+	55,  // 33: parley.v1.ListRoomsResponse.rooms:type_name -> parley.v1.RoomSummary
+	42,  // 34: parley.v1.RoomSummary.settings:type_name -> parley.v1.RoomSettings
+	42,  // 35: parley.v1.GetRoomResponse.settings:type_name -> parley.v1.RoomSettings
+	43,  // 36: parley.v1.GetRoomResponse.members:type_name -> parley.v1.RoomMember
+	4,   // 37: parley.v1.HistoryResponse.messages:type_name -> parley.v1.Message
+	4,   // 38: parley.v1.Conversation.last:type_name -> parley.v1.Message
+	61,  // 39: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
+	3,   // 40: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
+	4,   // 41: parley.v1.Report.message:type_name -> parley.v1.Message
+	66,  // 42: parley.v1.Report.recipients:type_name -> parley.v1.Recipient
+	119, // 43: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
+	121, // 44: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
+	65,  // 45: parley.v1.GetReportResponse.report:type_name -> parley.v1.Report
+	65,  // 46: parley.v1.PreviewReportResponse.report:type_name -> parley.v1.Report
+	65,  // 47: parley.v1.ListUrgentResponse.reports:type_name -> parley.v1.Report
+	75,  // 48: parley.v1.ListAlertsResponse.alerts:type_name -> parley.v1.Alert
+	121, // 49: parley.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	121, // 50: parley.v1.Alert.confirmed_at:type_name -> google.protobuf.Timestamp
+	3,   // 51: parley.v1.ConfirmAlertsRequest.once:type_name -> parley.v1.Once
+	3,   // 52: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
+	120, // 53: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
+	84,  // 54: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
+	121, // 55: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
+	4,   // 56: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
+	121, // 57: parley.v1.CreateInvitationResponse.expires:type_name -> google.protobuf.Timestamp
+	95,  // 58: parley.v1.ListInvitationsResponse.invitations:type_name -> parley.v1.Invitation
+	121, // 59: parley.v1.Invitation.expires:type_name -> google.protobuf.Timestamp
+	3,   // 60: parley.v1.RevokeInvitationRequest.once:type_name -> parley.v1.Once
+	100, // 61: parley.v1.ListAccountsResponse.accounts:type_name -> parley.v1.Account
+	121, // 62: parley.v1.Account.reset_expires:type_name -> google.protobuf.Timestamp
+	3,   // 63: parley.v1.SetDisabledRequest.once:type_name -> parley.v1.Once
+	121, // 64: parley.v1.CreateResetLinkResponse.expires:type_name -> google.protobuf.Timestamp
+	3,   // 65: parley.v1.ResetPasswordRequest.once:type_name -> parley.v1.Once
+	5,   // 66: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
+	7,   // 67: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
+	9,   // 68: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
+	11,  // 69: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
+	13,  // 70: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
+	15,  // 71: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
+	17,  // 72: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
+	20,  // 73: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
+	22,  // 74: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
+	24,  // 75: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
+	27,  // 76: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
+	29,  // 77: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
+	31,  // 78: parley.v1.ChatService.AdoptWebhook:input_type -> parley.v1.AdoptWebhookRequest
+	33,  // 79: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
+	35,  // 80: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
+	44,  // 81: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
+	47,  // 82: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
+	49,  // 83: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
+	51,  // 84: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
+	53,  // 85: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
+	56,  // 86: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
+	58,  // 87: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
+	89,  // 88: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
+	60,  // 89: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
+	78,  // 90: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
+	63,  // 91: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
+	67,  // 92: parley.v1.ChatService.GetReport:input_type -> parley.v1.GetReportRequest
+	69,  // 93: parley.v1.ChatService.PreviewReport:input_type -> parley.v1.PreviewReportRequest
+	71,  // 94: parley.v1.ChatService.ListUrgent:input_type -> parley.v1.ListUrgentRequest
+	73,  // 95: parley.v1.ChatService.ListAlerts:input_type -> parley.v1.ListAlertsRequest
+	76,  // 96: parley.v1.ChatService.ConfirmAlerts:input_type -> parley.v1.ConfirmAlertsRequest
+	80,  // 97: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
+	82,  // 98: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
+	87,  // 99: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
+	85,  // 100: parley.v1.ChatService.ConfirmByLink:input_type -> parley.v1.ConfirmByLinkRequest
+	91,  // 101: parley.v1.ChatService.CreateInvitation:input_type -> parley.v1.CreateInvitationRequest
+	93,  // 102: parley.v1.ChatService.ListInvitations:input_type -> parley.v1.ListInvitationsRequest
+	96,  // 103: parley.v1.ChatService.RevokeInvitation:input_type -> parley.v1.RevokeInvitationRequest
+	98,  // 104: parley.v1.ChatService.ListAccounts:input_type -> parley.v1.ListAccountsRequest
+	101, // 105: parley.v1.ChatService.SetDisabled:input_type -> parley.v1.SetDisabledRequest
+	103, // 106: parley.v1.ChatService.EnableBrowserPush:input_type -> parley.v1.EnableBrowserPushRequest
+	105, // 107: parley.v1.ChatService.CreateResetLink:input_type -> parley.v1.CreateResetLinkRequest
+	107, // 108: parley.v1.ChatService.ResetPassword:input_type -> parley.v1.ResetPasswordRequest
+	109, // 109: parley.v1.ChatService.BeginSSOLogin:input_type -> parley.v1.BeginSSOLoginRequest
+	111, // 110: parley.v1.ChatService.FinishSSOLogin:input_type -> parley.v1.FinishSSOLoginRequest
+	113, // 111: parley.v1.ChatService.SSOLogin:input_type -> parley.v1.SSOLoginRequest
+	115, // 112: parley.v1.ChatService.LinkSSOIdentity:input_type -> parley.v1.LinkSSOIdentityRequest
+	37,  // 113: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
+	6,   // 114: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
+	8,   // 115: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
+	10,  // 116: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
+	12,  // 117: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
+	14,  // 118: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
+	16,  // 119: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
+	18,  // 120: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
+	21,  // 121: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
+	23,  // 122: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
+	25,  // 123: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
+	28,  // 124: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
+	30,  // 125: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
+	32,  // 126: parley.v1.ChatService.AdoptWebhook:output_type -> parley.v1.AdoptWebhookResponse
+	34,  // 127: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
+	36,  // 128: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
+	45,  // 129: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
+	48,  // 130: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
+	50,  // 131: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
+	52,  // 132: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
+	54,  // 133: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
+	57,  // 134: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
+	59,  // 135: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
+	90,  // 136: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
+	62,  // 137: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
+	79,  // 138: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
+	64,  // 139: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
+	68,  // 140: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
+	70,  // 141: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
+	72,  // 142: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
+	74,  // 143: parley.v1.ChatService.ListAlerts:output_type -> parley.v1.ListAlertsResponse
+	77,  // 144: parley.v1.ChatService.ConfirmAlerts:output_type -> parley.v1.ConfirmAlertsResponse
+	81,  // 145: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
+	83,  // 146: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
+	88,  // 147: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
+	86,  // 148: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
+	92,  // 149: parley.v1.ChatService.CreateInvitation:output_type -> parley.v1.CreateInvitationResponse
+	94,  // 150: parley.v1.ChatService.ListInvitations:output_type -> parley.v1.ListInvitationsResponse
+	97,  // 151: parley.v1.ChatService.RevokeInvitation:output_type -> parley.v1.RevokeInvitationResponse
+	99,  // 152: parley.v1.ChatService.ListAccounts:output_type -> parley.v1.ListAccountsResponse
+	102, // 153: parley.v1.ChatService.SetDisabled:output_type -> parley.v1.SetDisabledResponse
+	104, // 154: parley.v1.ChatService.EnableBrowserPush:output_type -> parley.v1.EnableBrowserPushResponse
+	106, // 155: parley.v1.ChatService.CreateResetLink:output_type -> parley.v1.CreateResetLinkResponse
+	108, // 156: parley.v1.ChatService.ResetPassword:output_type -> parley.v1.ResetPasswordResponse
+	110, // 157: parley.v1.ChatService.BeginSSOLogin:output_type -> parley.v1.BeginSSOLoginResponse
+	112, // 158: parley.v1.ChatService.FinishSSOLogin:output_type -> parley.v1.FinishSSOLoginResponse
+	114, // 159: parley.v1.ChatService.SSOLogin:output_type -> parley.v1.SSOLoginResponse
+	116, // 160: parley.v1.ChatService.LinkSSOIdentity:output_type -> parley.v1.LinkSSOIdentityResponse
+	38,  // 161: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
+	114, // [114:162] is the sub-list for method output_type
+	66,  // [66:114] is the sub-list for method input_type
+	66,  // [66:66] is the sub-list for extension type_name
+	66,  // [66:66] is the sub-list for extension extendee
+	0,   // [0:66] is the sub-list for field type_name
 }
 
 func init() { file_parley_v1_chat_proto_init() }
@@ -8763,17 +8885,17 @@ func file_parley_v1_chat_proto_init() {
 	if File_parley_v1_chat_proto != nil {
 		return
 	}
-	file_parley_v1_chat_proto_msgTypes[41].OneofWrappers = []any{}
-	file_parley_v1_chat_proto_msgTypes[46].OneofWrappers = []any{}
-	file_parley_v1_chat_proto_msgTypes[75].OneofWrappers = []any{}
-	file_parley_v1_chat_proto_msgTypes[96].OneofWrappers = []any{}
+	file_parley_v1_chat_proto_msgTypes[43].OneofWrappers = []any{}
+	file_parley_v1_chat_proto_msgTypes[48].OneofWrappers = []any{}
+	file_parley_v1_chat_proto_msgTypes[77].OneofWrappers = []any{}
+	file_parley_v1_chat_proto_msgTypes[98].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_parley_v1_chat_proto_rawDesc), len(file_parley_v1_chat_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   116,
+			NumMessages:   118,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -127,6 +127,7 @@ const (
 	ChatService_IssueToken_FullMethodName        = "/parley.v1.ChatService/IssueToken"
 	ChatService_ListTokens_FullMethodName        = "/parley.v1.ChatService/ListTokens"
 	ChatService_RevokeToken_FullMethodName       = "/parley.v1.ChatService/RevokeToken"
+	ChatService_AdoptWebhook_FullMethodName      = "/parley.v1.ChatService/AdoptWebhook"
 	ChatService_GetTicket_FullMethodName         = "/parley.v1.ChatService/GetTicket"
 	ChatService_GetPolicy_FullMethodName         = "/parley.v1.ChatService/GetPolicy"
 	ChatService_CreateRoom_FullMethodName        = "/parley.v1.ChatService/CreateRoom"
@@ -222,6 +223,9 @@ type ChatServiceClient interface {
 	// RevokeToken invalidates a token. Errors: NO_SUCH_TOKEN, PERMISSION_DENIED,
 	// UNAUTHENTICATED, NO_SUCH_USER.
 	RevokeToken(ctx context.Context, in *RevokeTokenRequest, opts ...grpc.CallOption) (*RevokeTokenResponse, error)
+	// AdoptWebhook makes the caller, a moderator, the creator of a webhook of the room. The webhook keeps
+	// its URL and its alerts. It needs a login. Errors: NO_SUCH_TOKEN, TOO_MANY_TOKENS, PERMISSION_DENIED.
+	AdoptWebhook(ctx context.Context, in *AdoptWebhookRequest, opts ...grpc.CallOption) (*AdoptWebhookResponse, error)
 	// GetTicket returns a token that is valid for an hour, or until the password changes. A ticket
 	// is cheap to check, while a password must be hashed. It needs a login with the password.
 	// Errors: UNAUTHENTICATED.
@@ -466,6 +470,16 @@ func (c *chatServiceClient) RevokeToken(ctx context.Context, in *RevokeTokenRequ
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RevokeTokenResponse)
 	err := c.cc.Invoke(ctx, ChatService_RevokeToken_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *chatServiceClient) AdoptWebhook(ctx context.Context, in *AdoptWebhookRequest, opts ...grpc.CallOption) (*AdoptWebhookResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AdoptWebhookResponse)
+	err := c.cc.Invoke(ctx, ChatService_AdoptWebhook_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -880,6 +894,9 @@ type ChatServiceServer interface {
 	// RevokeToken invalidates a token. Errors: NO_SUCH_TOKEN, PERMISSION_DENIED,
 	// UNAUTHENTICATED, NO_SUCH_USER.
 	RevokeToken(context.Context, *RevokeTokenRequest) (*RevokeTokenResponse, error)
+	// AdoptWebhook makes the caller, a moderator, the creator of a webhook of the room. The webhook keeps
+	// its URL and its alerts. It needs a login. Errors: NO_SUCH_TOKEN, TOO_MANY_TOKENS, PERMISSION_DENIED.
+	AdoptWebhook(context.Context, *AdoptWebhookRequest) (*AdoptWebhookResponse, error)
 	// GetTicket returns a token that is valid for an hour, or until the password changes. A ticket
 	// is cheap to check, while a password must be hashed. It needs a login with the password.
 	// Errors: UNAUTHENTICATED.
@@ -1036,6 +1053,9 @@ func (UnimplementedChatServiceServer) ListTokens(context.Context, *ListTokensReq
 }
 func (UnimplementedChatServiceServer) RevokeToken(context.Context, *RevokeTokenRequest) (*RevokeTokenResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RevokeToken not implemented")
+}
+func (UnimplementedChatServiceServer) AdoptWebhook(context.Context, *AdoptWebhookRequest) (*AdoptWebhookResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AdoptWebhook not implemented")
 }
 func (UnimplementedChatServiceServer) GetTicket(context.Context, *GetTicketRequest) (*GetTicketResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetTicket not implemented")
@@ -1368,6 +1388,24 @@ func _ChatService_RevokeToken_Handler(srv interface{}, ctx context.Context, dec 
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ChatServiceServer).RevokeToken(ctx, req.(*RevokeTokenRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ChatService_AdoptWebhook_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AdoptWebhookRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).AdoptWebhook(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_AdoptWebhook_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).AdoptWebhook(ctx, req.(*AdoptWebhookRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -2052,6 +2090,10 @@ var ChatService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RevokeToken",
 			Handler:    _ChatService_RevokeToken_Handler,
+		},
+		{
+			MethodName: "AdoptWebhook",
+			Handler:    _ChatService_AdoptWebhook_Handler,
 		},
 		{
 			MethodName: "GetTicket",

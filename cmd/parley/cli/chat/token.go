@@ -27,7 +27,7 @@ name. It stays valid when its creator leaves, and is revoked when its creator is
 		Args: cli.OnlySubcommands,
 		RunE: cli.ShowHelp,
 	}
-	cmd.AddCommand(newTokenIssueCmd(a), newTokenListCmd(a), newTokenRevokeCmd(a))
+	cmd.AddCommand(newTokenIssueCmd(a), newTokenListCmd(a), newTokenRevokeCmd(a), newTokenAdoptCmd(a))
 	return cmd
 }
 
@@ -155,6 +155,33 @@ func newTokenRevokeCmd(a *cli.App) *cobra.Command {
 	q.AddFlags(cmd)
 	cmd.Flags().BoolVar(&all, "all", false, "revoke all tokens of the user")
 	cmd.Flags().StringVar(&room, "room", "", "only webhooks of this `room`; a moderator can revoke those of others")
+	return cmd
+}
+
+func newTokenAdoptCmd(a *cli.App) *cobra.Command {
+	q := &cli.ClientCmd{App: a}
+	cmd := &cobra.Command{
+		Use:   "adopt ROOM ID",
+		Short: "Take over a webhook of a room that you moderate",
+		Long: `Adopt makes you the creator of a webhook, which keeps its URL and its alerts. From now on
+it has your rights in the room, so it goes on paging when its former creator is demoted
+or kicked. That person still knows the URL. If you do not trust them, create a new webhook
+and revoke this one instead.
+
+'parley token list --room ROOM' shows the IDs.`,
+		Args: cli.ExactArgs(cli.RoomArg, "the webhook's ID"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			id, err := parley.ParseTokenID(args[1])
+			if err != nil {
+				return cli.Usagef("%w", err)
+			}
+			return q.RunAsUser(cmd, func(ctx context.Context, _ *client.Client, s cli.Session) error {
+				_, err := s.Do(ctx, parley.AdoptWebhook{Room: args[0], ID: id})
+				return q.PrintResult(err, map[string]any{"room": args[0], "id": id.String()}, "the webhook %v is yours", id)
+			})
+		},
+	}
+	q.AddFlags(cmd)
 	return cmd
 }
 
