@@ -3,6 +3,7 @@ package fsm
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/parley-chat/parley/api/parley"
 )
@@ -46,11 +47,30 @@ type enableBrowserPushCmd struct{ parley.EnableBrowserPush }
 func (c *enableBrowserPushCmd) check(actor) reply { return reply{} }
 
 func (c *enableBrowserPushCmd) apply(st *state, _ origin) reply {
-	policy := st.policy
-	policy.PushHosts = policy.PushHosts.WithBrowsers()
-	if len(policy.PushHosts) > parley.MaxPushHosts {
-		return refusedBadPolicyPushHosts
+	return st.putPushHosts(st.policy.PushHosts.WithBrowsers())
+}
+
+// allowPushHostCmd allows one more public host, and keeps the other hosts.
+type allowPushHostCmd struct{ parley.AllowPushHost }
+
+func (c *allowPushHostCmd) check(actor) reply {
+	c.Host = strings.ToLower(c.Host)
+	if !parley.IsPublicHostName(c.Host) {
+		return refusedBadPublicHost
 	}
+	return reply{}
+}
+
+func (c *allowPushHostCmd) apply(st *state, _ origin) reply {
+	return st.putPushHosts(st.policy.PushHosts.WithPublic(c.Host))
+}
+
+func (st *state) putPushHosts(hosts parley.PushHosts) reply {
+	if len(hosts) > parley.MaxPushHosts {
+		return refusedPushHostsFull.withValue(parley.MaxPushHosts).withSize(len(hosts))
+	}
+	policy := st.policy
+	policy.PushHosts = hosts
 	st.putPolicy(policy)
 	return reply{}
 }

@@ -112,3 +112,20 @@ func (f *FSM) UsersWithoutPassword() uint64 {
 	defer f.mu.RUnlock()
 	return f.st.users() - f.st.accounts
 }
+
+// CountCutOffDevices returns how many devices the policy allows now, but would not with these push hosts.
+func (f *FSM) CountCutOffDevices(hosts parley.PushHosts) (n int) {
+	var devices []Item
+	f.mu.RLock()
+	current := f.st.policy.PushHosts
+	for user := range f.st.profiles.devices {
+		devices = append(devices, f.st.profiles.of[user].devices()...)
+	}
+	f.mu.RUnlock() // parsing takes too long to hold up the log
+	for _, it := range devices {
+		if d, _ := parley.ParseDevice(it.Value); current.Allows(d) && !hosts.Allows(d) {
+			n++
+		}
+	}
+	return n
+}

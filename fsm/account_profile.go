@@ -190,6 +190,7 @@ type setProfileCmd struct {
 	// DeviceHost is the host of the push endpoint, if the item is a device. The leader parses the
 	// URL, because parsers differ between versions of Go.
 	DeviceHost string
+	DeviceTLS  bool `cbor:",omitzero"` // the endpoint is an https URL
 }
 
 func (c *setProfileCmd) item() profileItem { return profileItem{key: c.Item, value: c.Value} }
@@ -208,7 +209,7 @@ func (c *setProfileCmd) check(actor) reply {
 		if !ok {
 			return refusedBadDevice
 		}
-		c.DeviceHost = device.Host()
+		c.DeviceHost, c.DeviceTLS = device.Host(), device.UsesTLS()
 	case c.Item == parley.ItemQuiet:
 		if _, ok := parley.ParseQuietHours(c.Value); !ok {
 			return refusedBadQuietHours
@@ -265,6 +266,8 @@ func (c *setProfileCmd) admitDevice(st *state) reply {
 	case !c.item().isDevice() || c.Value == "":
 	case st.policy.PushHosts.Service(c.DeviceHost) == "":
 		return refusedPushHostNotAllowed
+	case !c.DeviceTLS && !st.policy.PushHosts.Trusts(c.DeviceHost):
+		return refusedDeviceNeedsTLS
 	case st.profiles.devices[c.User] >= maxDevices && st.profiles.of[c.User].get(c.Item) == "":
 		return refusedTooManyDevices.withValue(maxDevices)
 	}

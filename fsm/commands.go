@@ -75,6 +75,7 @@ var commandTable = indexCommands(map[opKind]command{
 	75: new(recordSyncCmd),
 	76: new(revokeSinceCmd),
 	90: new(adoptWebhookCmd),
+	91: new(allowPushHostCmd),
 
 	// Issued only by the leader.
 	7:  new(refusalCmd),

@@ -146,6 +146,11 @@ var (
 var (
 	refusedBadPolicyPushHosts = defineRefusal(120, parley.CodeBadRequest, parley.ReasonBadPolicy,
 		fmt.Sprintf("push hosts must be like browsers, ntfy.example.org, 10.0.0.5:8080 or *.example.org, in lower case, and have at most %d bytes", parley.MaxPushHosts))
+	refusedBadPublicHost = defineRefusal(145, parley.CodeBadRequest, parley.ReasonBadPolicy,
+		"give the name of a host on the internet, such as ntfy.example.org, without https://, a port or a path: "+
+			"only root on a node can allow other hosts, with 'parley admin policy push-hosts'")
+	refusedPushHostsFull = defineRefusal(146, parley.CodeBadRequest, parley.ReasonBadPolicy,
+		"the list of push hosts would have {size} bytes, and the limit is {value}: root on a node can shorten it with 'parley admin policy push-hosts'")
 	refusedBadPolicyFileSize = defineRefusal(141, parley.CodeBadRequest, parley.ReasonBadPolicy,
 		"the policy file-size is too large: limit 1 GiB")
 	refusedBadPolicy = defineRefusal(59, parley.CodeBadRequest, parley.ReasonBadPolicy,
@@ -183,6 +188,8 @@ var (
 var (
 	refusedBadDevice = defineRefusal(121, parley.CodeBadText, parley.ReasonBadDevice,
 		"a device must be JSON of at most 2048 bytes, with an http or https URL as its endpoint, and with valid keys or none")
+	refusedDeviceNeedsTLS = defineRefusal(147, parley.CodeBadText, parley.ReasonBadDevice,
+		"the cluster may send notifications to this host only with TLS: begin the URL with https://")
 	refusedPushHostNotAllowed = defineRefusal(122, parley.CodePermissionDenied, parley.ReasonPushHostNotAllowed,
 		"the cluster may not send notifications to this host: root on a node can allow it with 'parley admin policy push-hosts'")
 	refusedTooManyDevices = defineRefusal(123, parley.CodeMailboxFull, parley.ReasonTooManyDevices,

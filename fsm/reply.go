@@ -123,6 +123,9 @@ func refuseHost(d parley.Device) parley.Result {
 	r.Detail = "the cluster may not send notifications to this host: root on a node can allow it with " +
 		"'parley admin policy push-hosts " + d.Host() + "'. A port is part of the host. " +
 		"The command replaces the list, so add the hosts that are allowed already"
+	if d.UsesTLS() && parley.IsPublicHostName(d.Host()) {
+		r.Detail += ". If the host is on the internet, an administrator can also allow it in the web client"
+	}
 	return r
 }
 

@@ -30,6 +30,9 @@ func (n *Node) TicketKey() string { return n.fsm.TicketKey() }
 // the policy requires one.
 func (n *Node) UsersWithoutPassword() uint64 { return n.fsm.UsersWithoutPassword() }
 
+// CountCutOffDevices returns how many devices the policy allows now, but would not with these push hosts.
+func (n *Node) CountCutOffDevices(hosts parley.PushHosts) int { return n.fsm.CountCutOffDevices(hosts) }
+
 // Revision returns a number that changes whenever an account or the policy changes. Caches of
 // logins use it to notice that they are stale.
 func (n *Node) Revision() uint64 { return n.fsm.Revision() }

@@ -31,6 +31,15 @@ type SetAdministrator struct {
 // Result: [CodeOK], [CodePermissionDenied], [CodeBadRequest] if the list would be too long.
 type EnableBrowserPush struct{}
 
+// AllowPushHost adds a public host to the policy's [PushHosts], unless that allows the host already. It needs
+// an administrator or root. It does not resolve the name: the nodes check its addresses at each connection.
+//
+// Result: [CodeOK], [CodePermissionDenied], [CodeBadRequest] if the host does not pass [IsPublicHostName]
+// or the list would be too long.
+type AllowPushHost struct {
+	Host string // such as "ntfy.example.org"
+}
+
 // AddReset registers a reset link from [NewReset], with which [ResetPassword] sets a user's password
 // once. It needs an administrator or root. It replaces the user's previous link, and sends the user a notice.
 //
@@ -112,6 +121,7 @@ type AccountStatus struct {
 
 func (SetAdministrator) command()  {}
 func (EnableBrowserPush) command() {}
+func (AllowPushHost) command()     {}
 func (AddReset) command()          {}
 func (ResetPassword) command()     {}
 func (BeginReset) command()        {}
@@ -122,6 +132,9 @@ func (c SetAdministrator) Key() string { return c.User }
 
 // Key returns "", because the policy belongs to no user.
 func (EnableBrowserPush) Key() string { return "" }
+
+// Key returns "", because the policy belongs to no user.
+func (AllowPushHost) Key() string { return "" }
 
 // Key returns the user as given, not case-folded.
 func (c AddReset) Key() string { return c.User }

@@ -38,6 +38,7 @@ var commandTable = []CommandSpec{
 	{Number: 37, Command: Post{}, Access: AccessWebhook, Scope: ScopeSend},
 	{Number: 38, Command: ConfirmAlerts{}, Access: AccessLogin},
 	{Number: 40, Command: AdoptWebhook{}, Access: AccessLogin},
+	{Number: 41, Command: AllowPushHost{}, Access: AccessAdministrator},
 	{Number: 50, Command: SetSSO{}, Access: AccessRoot},
 	{Number: 51, Command: Vouch{}, Access: AccessPublic, Internal: true},
 	{Number: 52, Command: LinkSSOIdentity{}, Access: AccessUser, NeedsPassword: true},

@@ -138,10 +138,44 @@ func (d Device) Host() string {
 	return u.Host
 }
 
+// UsesTLS reports whether the endpoint is an https URL.
+func (d Device) UsesTLS() bool {
+	u, err := url.Parse(d.Endpoint)
+	return err == nil && u.Scheme == "https"
+}
+
 // PushHosts is the space-separated allowlist of hosts to which the cluster may send notifications.
 // Each host is written as in a URL, with or without a port. "*.example.org" matches all names below
 // example.org, and "browsers" matches the push services of the known browsers.
+//
+// "public:ntfy.example.org" allows that host only with https on port 443, and only while all its addresses
+// are public. Administrators can add such entries; see [AllowPushHost] and ADR 137.
 type PushHosts string
+
+const publicPrefix = "public:"
+
+// publicHostName needs a last label that begins with a letter, because resolvers take names such as
+// 127.1 and 0x7f.0x1 for addresses.
+var publicHostName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^([a-z0-9][a-z0-9-]*\.)+[a-z][a-z0-9-]*$`)
+})
+
+// IsPublicHostName reports whether host can be the name of a host on the internet: a DNS name in lower
+// case with a dot, without a port or a wildcard, and outside the domains that are reserved for local use.
+func IsPublicHostName(host string) bool {
+	topLevel := host[strings.LastIndexByte(host, '.')+1:]
+	isLocal := slices.Contains([]string{"localhost", "local", "internal", "arpa"}, topLevel)
+	return !isLocal && validHost().MatchString(host) && publicHostName().MatchString(host)
+}
+
+// publicHostOf returns the host of an entry for a public host, and "" for other entries. One of those is
+// "public:8080", which is a host with a port.
+func publicHostOf(entry string) string {
+	if host, ok := strings.CutPrefix(entry, publicPrefix); ok && strings.Contains(host, ".") {
+		return host
+	}
+	return ""
+}
 
 // MaxPushHosts is the maximum size of PushHosts in bytes.
 const MaxPushHosts = 2048
@@ -153,7 +187,7 @@ const browserHosts PushHosts = "fcm.googleapis.com jmt17.google.com updates.push
 // Valid reports whether every entry is well-formed and the list fits into [MaxPushHosts].
 func (h PushHosts) Valid() bool {
 	for word := range strings.SplitSeq(string(h), " ") {
-		if h != "" && !validHost().MatchString(strings.TrimPrefix(word, "*.")) {
+		if h != "" && !validHost().MatchString(strings.TrimPrefix(word, "*.")) && !IsPublicHostName(publicHostOf(word)) {
 			return false
 		}
 	}
@@ -167,20 +201,50 @@ func (h PushHosts) HasBrowsers() bool {
 
 // WithBrowsers returns the list with the entry "browsers". It may exceed [MaxPushHosts].
 func (h PushHosts) WithBrowsers() PushHosts {
-	switch {
-	case h == "":
-		return "browsers"
-	case h.HasBrowsers():
+	if h.HasBrowsers() {
 		return h
 	}
-	return h + " browsers"
+	return h.with("browsers")
 }
 
-// Service returns the entry of the list that allows host, a [Device.Host], or "" if none does.
+// WithPublic returns the list with an entry for a public host, unless it allows that host already. It may
+// exceed [MaxPushHosts].
+func (h PushHosts) WithPublic(host string) PushHosts {
+	if h.Service(host) != "" {
+		return h
+	}
+	return h.with(publicPrefix + host)
+}
+
+func (h PushHosts) with(entry string) PushHosts {
+	return PushHosts(strings.TrimPrefix(string(h)+" "+entry, " "))
+}
+
+// Service returns the host or the wildcard in the list that allows host, a [Device.Host], or "" if none does.
 func (h PushHosts) Service(host string) string {
+	if service := h.trustedService(host); service != "" {
+		return service
+	}
+	for word := range strings.SplitSeq(string(h), " ") {
+		if publicHostOf(word) == host {
+			return host
+		}
+	}
+	return ""
+}
+
+// Trusts reports whether the list allows a [Device.Host] without the restrictions for public hosts.
+func (h PushHosts) Trusts(host string) bool { return h.trustedService(host) != "" }
+
+// Allows reports whether the list allows the host of a device, and its scheme.
+func (h PushHosts) Allows(d Device) bool {
+	return h.Trusts(d.Host()) || d.UsesTLS() && h.Service(d.Host()) != ""
+}
+
+func (h PushHosts) trustedService(host string) string {
 	for word := range strings.SplitSeq(string(h), " ") {
 		if word == "browsers" {
-			word = browserHosts.Service(host)
+			word = browserHosts.trustedService(host)
 		}
 		if suffix, all := strings.CutPrefix(word, "*"); word == host || all && strings.HasSuffix(host, suffix) {
 			return word

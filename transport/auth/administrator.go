@@ -79,6 +79,8 @@ func describeForAudit(c parley.Command) (what string, args []any) {
 		return "user-enable", []any{"user", user()}
 	case parley.EnableBrowserPush:
 		return "browser-push-enable", nil
+	case parley.AllowPushHost:
+		return "push-host-allow", []any{"host", fmt.Sprintf("%.256s", c.Host)}
 	case parley.AddReset:
 		return "reset-add", []any{"user", user(), "id", c.Hash.ID().String(), "lifetime", c.Lifetime.String()}
 	case parley.StoreSSOIdentity:

@@ -93,6 +93,11 @@ func (c *chat) EnableBrowserPush(ctx context.Context, _ *parleyv1.EnableBrowserP
 	return &parleyv1.EnableBrowserPushResponse{}, err
 }
 
+func (c *chat) AllowPushHost(ctx context.Context, in *parleyv1.AllowPushHostRequest) (*parleyv1.AllowPushHostResponse, error) {
+	_, err := c.g.do(ctx, parley.AllowPushHost{Host: in.GetHost()}, nil)
+	return &parleyv1.AllowPushHostResponse{}, err
+}
+
 func (c *chat) CreateResetLink(ctx context.Context, in *parleyv1.CreateResetLinkRequest) (*parleyv1.CreateResetLinkResponse, error) {
 	code, hash := parley.NewReset()
 	lifetime := cmp.Or(time.Duration(in.GetLifetimeSeconds())*time.Second, parley.DefaultResetLifetime)

@@ -7162,7 +7162,7 @@ func (x *SetDisabledResponse) GetWarning() string {
 	return ""
 }
 
-// EnableBrowserPushRequest has no arguments: only root names other hosts.
+// EnableBrowserPushRequest has no arguments.
 type EnableBrowserPushRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -7236,6 +7236,89 @@ func (*EnableBrowserPushResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{101}
 }
 
+// AllowPushHostRequest names a host.
+type AllowPushHostRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A DNS name such as "ntfy.example.org", without a scheme, a port or a wildcard.
+	Host          string `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AllowPushHostRequest) Reset() {
+	*x = AllowPushHostRequest{}
+	mi := &file_parley_v1_chat_proto_msgTypes[102]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AllowPushHostRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AllowPushHostRequest) ProtoMessage() {}
+
+func (x *AllowPushHostRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[102]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AllowPushHostRequest.ProtoReflect.Descriptor instead.
+func (*AllowPushHostRequest) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{102}
+}
+
+func (x *AllowPushHostRequest) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+// AllowPushHostResponse confirms the change.
+type AllowPushHostResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AllowPushHostResponse) Reset() {
+	*x = AllowPushHostResponse{}
+	mi := &file_parley_v1_chat_proto_msgTypes[103]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AllowPushHostResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AllowPushHostResponse) ProtoMessage() {}
+
+func (x *AllowPushHostResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[103]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AllowPushHostResponse.ProtoReflect.Descriptor instead.
+func (*AllowPushHostResponse) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{103}
+}
+
 // CreateResetLinkRequest describes a new reset link.
 type CreateResetLinkRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7249,7 +7332,7 @@ type CreateResetLinkRequest struct {
 
 func (x *CreateResetLinkRequest) Reset() {
 	*x = CreateResetLinkRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[102]
+	mi := &file_parley_v1_chat_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7261,7 +7344,7 @@ func (x *CreateResetLinkRequest) String() string {
 func (*CreateResetLinkRequest) ProtoMessage() {}
 
 func (x *CreateResetLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[102]
+	mi := &file_parley_v1_chat_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7274,7 +7357,7 @@ func (x *CreateResetLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResetLinkRequest.ProtoReflect.Descriptor instead.
 func (*CreateResetLinkRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{102}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CreateResetLinkRequest) GetUser() string {
@@ -7304,7 +7387,7 @@ type CreateResetLinkResponse struct {
 
 func (x *CreateResetLinkResponse) Reset() {
 	*x = CreateResetLinkResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[103]
+	mi := &file_parley_v1_chat_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7316,7 +7399,7 @@ func (x *CreateResetLinkResponse) String() string {
 func (*CreateResetLinkResponse) ProtoMessage() {}
 
 func (x *CreateResetLinkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[103]
+	mi := &file_parley_v1_chat_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7329,7 +7412,7 @@ func (x *CreateResetLinkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResetLinkResponse.ProtoReflect.Descriptor instead.
 func (*CreateResetLinkResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{103}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CreateResetLinkResponse) GetCode() string {
@@ -7363,7 +7446,7 @@ type ResetPasswordRequest struct {
 
 func (x *ResetPasswordRequest) Reset() {
 	*x = ResetPasswordRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[104]
+	mi := &file_parley_v1_chat_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7375,7 +7458,7 @@ func (x *ResetPasswordRequest) String() string {
 func (*ResetPasswordRequest) ProtoMessage() {}
 
 func (x *ResetPasswordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[104]
+	mi := &file_parley_v1_chat_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7388,7 +7471,7 @@ func (x *ResetPasswordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetPasswordRequest.ProtoReflect.Descriptor instead.
 func (*ResetPasswordRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{104}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ResetPasswordRequest) GetUser() string {
@@ -7428,7 +7511,7 @@ type ResetPasswordResponse struct {
 
 func (x *ResetPasswordResponse) Reset() {
 	*x = ResetPasswordResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[105]
+	mi := &file_parley_v1_chat_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7440,7 +7523,7 @@ func (x *ResetPasswordResponse) String() string {
 func (*ResetPasswordResponse) ProtoMessage() {}
 
 func (x *ResetPasswordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[105]
+	mi := &file_parley_v1_chat_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7453,7 +7536,7 @@ func (x *ResetPasswordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetPasswordResponse.ProtoReflect.Descriptor instead.
 func (*ResetPasswordResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{105}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{107}
 }
 
 // BeginSSOLoginRequest says where the provider shall send the browser back to.
@@ -7467,7 +7550,7 @@ type BeginSSOLoginRequest struct {
 
 func (x *BeginSSOLoginRequest) Reset() {
 	*x = BeginSSOLoginRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[106]
+	mi := &file_parley_v1_chat_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7479,7 +7562,7 @@ func (x *BeginSSOLoginRequest) String() string {
 func (*BeginSSOLoginRequest) ProtoMessage() {}
 
 func (x *BeginSSOLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[106]
+	mi := &file_parley_v1_chat_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7492,7 +7575,7 @@ func (x *BeginSSOLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginSSOLoginRequest.ProtoReflect.Descriptor instead.
 func (*BeginSSOLoginRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{106}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *BeginSSOLoginRequest) GetRedirectUri() string {
@@ -7519,7 +7602,7 @@ type BeginSSOLoginResponse struct {
 
 func (x *BeginSSOLoginResponse) Reset() {
 	*x = BeginSSOLoginResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[107]
+	mi := &file_parley_v1_chat_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7531,7 +7614,7 @@ func (x *BeginSSOLoginResponse) String() string {
 func (*BeginSSOLoginResponse) ProtoMessage() {}
 
 func (x *BeginSSOLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[107]
+	mi := &file_parley_v1_chat_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7544,7 +7627,7 @@ func (x *BeginSSOLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginSSOLoginResponse.ProtoReflect.Descriptor instead.
 func (*BeginSSOLoginResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{107}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *BeginSSOLoginResponse) GetUrl() string {
@@ -7592,7 +7675,7 @@ type FinishSSOLoginRequest struct {
 
 func (x *FinishSSOLoginRequest) Reset() {
 	*x = FinishSSOLoginRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[108]
+	mi := &file_parley_v1_chat_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7604,7 +7687,7 @@ func (x *FinishSSOLoginRequest) String() string {
 func (*FinishSSOLoginRequest) ProtoMessage() {}
 
 func (x *FinishSSOLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[108]
+	mi := &file_parley_v1_chat_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7617,7 +7700,7 @@ func (x *FinishSSOLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishSSOLoginRequest.ProtoReflect.Descriptor instead.
 func (*FinishSSOLoginRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{108}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *FinishSSOLoginRequest) GetRedirectUri() string {
@@ -7665,7 +7748,7 @@ type FinishSSOLoginResponse struct {
 
 func (x *FinishSSOLoginResponse) Reset() {
 	*x = FinishSSOLoginResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[109]
+	mi := &file_parley_v1_chat_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7677,7 +7760,7 @@ func (x *FinishSSOLoginResponse) String() string {
 func (*FinishSSOLoginResponse) ProtoMessage() {}
 
 func (x *FinishSSOLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[109]
+	mi := &file_parley_v1_chat_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7690,7 +7773,7 @@ func (x *FinishSSOLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishSSOLoginResponse.ProtoReflect.Descriptor instead.
 func (*FinishSSOLoginResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{109}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *FinishSSOLoginResponse) GetProof() string {
@@ -7734,7 +7817,7 @@ type SSOLoginRequest struct {
 
 func (x *SSOLoginRequest) Reset() {
 	*x = SSOLoginRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[110]
+	mi := &file_parley_v1_chat_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7746,7 +7829,7 @@ func (x *SSOLoginRequest) String() string {
 func (*SSOLoginRequest) ProtoMessage() {}
 
 func (x *SSOLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[110]
+	mi := &file_parley_v1_chat_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7759,7 +7842,7 @@ func (x *SSOLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SSOLoginRequest.ProtoReflect.Descriptor instead.
 func (*SSOLoginRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{110}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SSOLoginRequest) GetProof() string {
@@ -7791,7 +7874,7 @@ type SSOLoginResponse struct {
 
 func (x *SSOLoginResponse) Reset() {
 	*x = SSOLoginResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[111]
+	mi := &file_parley_v1_chat_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7803,7 +7886,7 @@ func (x *SSOLoginResponse) String() string {
 func (*SSOLoginResponse) ProtoMessage() {}
 
 func (x *SSOLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[111]
+	mi := &file_parley_v1_chat_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7816,7 +7899,7 @@ func (x *SSOLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SSOLoginResponse.ProtoReflect.Descriptor instead.
 func (*SSOLoginResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{111}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SSOLoginResponse) GetUser() string {
@@ -7853,7 +7936,7 @@ type LinkSSOIdentityRequest struct {
 
 func (x *LinkSSOIdentityRequest) Reset() {
 	*x = LinkSSOIdentityRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[112]
+	mi := &file_parley_v1_chat_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7865,7 +7948,7 @@ func (x *LinkSSOIdentityRequest) String() string {
 func (*LinkSSOIdentityRequest) ProtoMessage() {}
 
 func (x *LinkSSOIdentityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[112]
+	mi := &file_parley_v1_chat_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7878,7 +7961,7 @@ func (x *LinkSSOIdentityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkSSOIdentityRequest.ProtoReflect.Descriptor instead.
 func (*LinkSSOIdentityRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{112}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *LinkSSOIdentityRequest) GetUser() string {
@@ -7904,7 +7987,7 @@ type LinkSSOIdentityResponse struct {
 
 func (x *LinkSSOIdentityResponse) Reset() {
 	*x = LinkSSOIdentityResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[113]
+	mi := &file_parley_v1_chat_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7916,7 +7999,7 @@ func (x *LinkSSOIdentityResponse) String() string {
 func (*LinkSSOIdentityResponse) ProtoMessage() {}
 
 func (x *LinkSSOIdentityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[113]
+	mi := &file_parley_v1_chat_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7929,7 +8012,7 @@ func (x *LinkSSOIdentityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkSSOIdentityResponse.ProtoReflect.Descriptor instead.
 func (*LinkSSOIdentityResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{113}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{115}
 }
 
 var File_parley_v1_chat_proto protoreflect.FileDescriptor
@@ -8450,7 +8533,10 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x13SetDisabledResponse\x12\x18\n" +
 	"\awarning\x18\x01 \x01(\tR\awarning\"\x1a\n" +
 	"\x18EnableBrowserPushRequest\"\x1b\n" +
-	"\x19EnableBrowserPushResponse\"W\n" +
+	"\x19EnableBrowserPushResponse\"*\n" +
+	"\x14AllowPushHostRequest\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\"\x17\n" +
+	"\x15AllowPushHostResponse\"W\n" +
 	"\x16CreateResetLinkRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12)\n" +
 	"\x10lifetime_seconds\x18\x02 \x01(\rR\x0flifetimeSeconds\"c\n" +
@@ -8510,7 +8596,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x10ROOM_ROLE_MEMBER\x10\x03\x12\x15\n" +
 	"\x11ROOM_ROLE_SPEAKER\x10\x06\x12\x17\n" +
 	"\x13ROOM_ROLE_MODERATOR\x10\x04\x12\x13\n" +
-	"\x0fROOM_ROLE_OWNER\x10\x052\xdb\x1c\n" +
+	"\x0fROOM_ROLE_OWNER\x10\x052\xaf\x1d\n" +
 	"\vChatService\x12I\n" +
 	"\n" +
 	"CreateUser\x12\x1c.parley.v1.CreateUserRequest\x1a\x1d.parley.v1.CreateUserResponse\x12I\n" +
@@ -8563,7 +8649,8 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x10RevokeInvitation\x12\".parley.v1.RevokeInvitationRequest\x1a#.parley.v1.RevokeInvitationResponse\x12O\n" +
 	"\fListAccounts\x12\x1e.parley.v1.ListAccountsRequest\x1a\x1f.parley.v1.ListAccountsResponse\x12L\n" +
 	"\vSetDisabled\x12\x1d.parley.v1.SetDisabledRequest\x1a\x1e.parley.v1.SetDisabledResponse\x12^\n" +
-	"\x11EnableBrowserPush\x12#.parley.v1.EnableBrowserPushRequest\x1a$.parley.v1.EnableBrowserPushResponse\x12X\n" +
+	"\x11EnableBrowserPush\x12#.parley.v1.EnableBrowserPushRequest\x1a$.parley.v1.EnableBrowserPushResponse\x12R\n" +
+	"\rAllowPushHost\x12\x1f.parley.v1.AllowPushHostRequest\x1a .parley.v1.AllowPushHostResponse\x12X\n" +
 	"\x0fCreateResetLink\x12!.parley.v1.CreateResetLinkRequest\x1a\".parley.v1.CreateResetLinkResponse\x12R\n" +
 	"\rResetPassword\x12\x1f.parley.v1.ResetPasswordRequest\x1a .parley.v1.ResetPasswordResponse\x12R\n" +
 	"\rBeginSSOLogin\x12\x1f.parley.v1.BeginSSOLoginRequest\x1a .parley.v1.BeginSSOLoginResponse\x12U\n" +
@@ -8585,7 +8672,7 @@ func file_parley_v1_chat_proto_rawDescGZIP() []byte {
 }
 
 var file_parley_v1_chat_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 118)
+var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 120)
 var file_parley_v1_chat_proto_goTypes = []any{
 	(Scope)(0),                        // 0: parley.v1.Scope
 	(Role)(0),                         // 1: parley.v1.Role
@@ -8692,49 +8779,51 @@ var file_parley_v1_chat_proto_goTypes = []any{
 	(*SetDisabledResponse)(nil),       // 102: parley.v1.SetDisabledResponse
 	(*EnableBrowserPushRequest)(nil),  // 103: parley.v1.EnableBrowserPushRequest
 	(*EnableBrowserPushResponse)(nil), // 104: parley.v1.EnableBrowserPushResponse
-	(*CreateResetLinkRequest)(nil),    // 105: parley.v1.CreateResetLinkRequest
-	(*CreateResetLinkResponse)(nil),   // 106: parley.v1.CreateResetLinkResponse
-	(*ResetPasswordRequest)(nil),      // 107: parley.v1.ResetPasswordRequest
-	(*ResetPasswordResponse)(nil),     // 108: parley.v1.ResetPasswordResponse
-	(*BeginSSOLoginRequest)(nil),      // 109: parley.v1.BeginSSOLoginRequest
-	(*BeginSSOLoginResponse)(nil),     // 110: parley.v1.BeginSSOLoginResponse
-	(*FinishSSOLoginRequest)(nil),     // 111: parley.v1.FinishSSOLoginRequest
-	(*FinishSSOLoginResponse)(nil),    // 112: parley.v1.FinishSSOLoginResponse
-	(*SSOLoginRequest)(nil),           // 113: parley.v1.SSOLoginRequest
-	(*SSOLoginResponse)(nil),          // 114: parley.v1.SSOLoginResponse
-	(*LinkSSOIdentityRequest)(nil),    // 115: parley.v1.LinkSSOIdentityRequest
-	(*LinkSSOIdentityResponse)(nil),   // 116: parley.v1.LinkSSOIdentityResponse
-	nil,                               // 117: parley.v1.Message.AttributesEntry
-	nil,                               // 118: parley.v1.SendRequest.AttributesEntry
-	nil,                               // 119: parley.v1.Report.CountsEntry
-	nil,                               // 120: parley.v1.GetProfileResponse.ItemsEntry
-	(*timestamppb.Timestamp)(nil),     // 121: google.protobuf.Timestamp
+	(*AllowPushHostRequest)(nil),      // 105: parley.v1.AllowPushHostRequest
+	(*AllowPushHostResponse)(nil),     // 106: parley.v1.AllowPushHostResponse
+	(*CreateResetLinkRequest)(nil),    // 107: parley.v1.CreateResetLinkRequest
+	(*CreateResetLinkResponse)(nil),   // 108: parley.v1.CreateResetLinkResponse
+	(*ResetPasswordRequest)(nil),      // 109: parley.v1.ResetPasswordRequest
+	(*ResetPasswordResponse)(nil),     // 110: parley.v1.ResetPasswordResponse
+	(*BeginSSOLoginRequest)(nil),      // 111: parley.v1.BeginSSOLoginRequest
+	(*BeginSSOLoginResponse)(nil),     // 112: parley.v1.BeginSSOLoginResponse
+	(*FinishSSOLoginRequest)(nil),     // 113: parley.v1.FinishSSOLoginRequest
+	(*FinishSSOLoginResponse)(nil),    // 114: parley.v1.FinishSSOLoginResponse
+	(*SSOLoginRequest)(nil),           // 115: parley.v1.SSOLoginRequest
+	(*SSOLoginResponse)(nil),          // 116: parley.v1.SSOLoginResponse
+	(*LinkSSOIdentityRequest)(nil),    // 117: parley.v1.LinkSSOIdentityRequest
+	(*LinkSSOIdentityResponse)(nil),   // 118: parley.v1.LinkSSOIdentityResponse
+	nil,                               // 119: parley.v1.Message.AttributesEntry
+	nil,                               // 120: parley.v1.SendRequest.AttributesEntry
+	nil,                               // 121: parley.v1.Report.CountsEntry
+	nil,                               // 122: parley.v1.GetProfileResponse.ItemsEntry
+	(*timestamppb.Timestamp)(nil),     // 123: google.protobuf.Timestamp
 }
 var file_parley_v1_chat_proto_depIdxs = []int32{
-	121, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
-	117, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
+	123, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
+	119, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
 	3,   // 2: parley.v1.CreateUserRequest.once:type_name -> parley.v1.Once
 	3,   // 3: parley.v1.DeleteUserRequest.once:type_name -> parley.v1.Once
 	3,   // 4: parley.v1.SendRequest.once:type_name -> parley.v1.Once
-	118, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
+	120, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
 	4,   // 6: parley.v1.InboxResponse.messages:type_name -> parley.v1.Message
 	3,   // 7: parley.v1.AckRequest.once:type_name -> parley.v1.Once
 	4,   // 8: parley.v1.WatchResponse.message:type_name -> parley.v1.Message
 	19,  // 9: parley.v1.WatchResponse.event:type_name -> parley.v1.Event
-	121, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
+	123, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
 	2,   // 11: parley.v1.Event.role:type_name -> parley.v1.RoomRole
 	2,   // 12: parley.v1.Event.previous_role:type_name -> parley.v1.RoomRole
 	42,  // 13: parley.v1.Event.settings:type_name -> parley.v1.RoomSettings
 	0,   // 14: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
-	121, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
+	123, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
 	0,   // 16: parley.v1.Token.scope:type_name -> parley.v1.Scope
-	121, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	123, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
 	26,  // 18: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
 	3,   // 19: parley.v1.AdoptWebhookRequest.once:type_name -> parley.v1.Once
 	41,  // 20: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
 	40,  // 21: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
 	39,  // 22: parley.v1.ClusterStatusResponse.round_trips:type_name -> parley.v1.RoundTrip
-	121, // 23: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
+	123, // 23: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
 	1,   // 24: parley.v1.Member.role:type_name -> parley.v1.Role
 	2,   // 25: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
 	42,  // 26: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
@@ -8754,28 +8843,28 @@ var file_parley_v1_chat_proto_depIdxs = []int32{
 	3,   // 40: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
 	4,   // 41: parley.v1.Report.message:type_name -> parley.v1.Message
 	66,  // 42: parley.v1.Report.recipients:type_name -> parley.v1.Recipient
-	119, // 43: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
-	121, // 44: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
+	121, // 43: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
+	123, // 44: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
 	65,  // 45: parley.v1.GetReportResponse.report:type_name -> parley.v1.Report
 	65,  // 46: parley.v1.PreviewReportResponse.report:type_name -> parley.v1.Report
 	65,  // 47: parley.v1.ListUrgentResponse.reports:type_name -> parley.v1.Report
 	75,  // 48: parley.v1.ListAlertsResponse.alerts:type_name -> parley.v1.Alert
-	121, // 49: parley.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	121, // 50: parley.v1.Alert.confirmed_at:type_name -> google.protobuf.Timestamp
+	123, // 49: parley.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	123, // 50: parley.v1.Alert.confirmed_at:type_name -> google.protobuf.Timestamp
 	3,   // 51: parley.v1.ConfirmAlertsRequest.once:type_name -> parley.v1.Once
 	3,   // 52: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
-	120, // 53: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
+	122, // 53: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
 	84,  // 54: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
-	121, // 55: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
+	123, // 55: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
 	4,   // 56: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
-	121, // 57: parley.v1.CreateInvitationResponse.expires:type_name -> google.protobuf.Timestamp
+	123, // 57: parley.v1.CreateInvitationResponse.expires:type_name -> google.protobuf.Timestamp
 	95,  // 58: parley.v1.ListInvitationsResponse.invitations:type_name -> parley.v1.Invitation
-	121, // 59: parley.v1.Invitation.expires:type_name -> google.protobuf.Timestamp
+	123, // 59: parley.v1.Invitation.expires:type_name -> google.protobuf.Timestamp
 	3,   // 60: parley.v1.RevokeInvitationRequest.once:type_name -> parley.v1.Once
 	100, // 61: parley.v1.ListAccountsResponse.accounts:type_name -> parley.v1.Account
-	121, // 62: parley.v1.Account.reset_expires:type_name -> google.protobuf.Timestamp
+	123, // 62: parley.v1.Account.reset_expires:type_name -> google.protobuf.Timestamp
 	3,   // 63: parley.v1.SetDisabledRequest.once:type_name -> parley.v1.Once
-	121, // 64: parley.v1.CreateResetLinkResponse.expires:type_name -> google.protobuf.Timestamp
+	123, // 64: parley.v1.CreateResetLinkResponse.expires:type_name -> google.protobuf.Timestamp
 	3,   // 65: parley.v1.ResetPasswordRequest.once:type_name -> parley.v1.Once
 	5,   // 66: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
 	7,   // 67: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
@@ -8818,63 +8907,65 @@ var file_parley_v1_chat_proto_depIdxs = []int32{
 	98,  // 104: parley.v1.ChatService.ListAccounts:input_type -> parley.v1.ListAccountsRequest
 	101, // 105: parley.v1.ChatService.SetDisabled:input_type -> parley.v1.SetDisabledRequest
 	103, // 106: parley.v1.ChatService.EnableBrowserPush:input_type -> parley.v1.EnableBrowserPushRequest
-	105, // 107: parley.v1.ChatService.CreateResetLink:input_type -> parley.v1.CreateResetLinkRequest
-	107, // 108: parley.v1.ChatService.ResetPassword:input_type -> parley.v1.ResetPasswordRequest
-	109, // 109: parley.v1.ChatService.BeginSSOLogin:input_type -> parley.v1.BeginSSOLoginRequest
-	111, // 110: parley.v1.ChatService.FinishSSOLogin:input_type -> parley.v1.FinishSSOLoginRequest
-	113, // 111: parley.v1.ChatService.SSOLogin:input_type -> parley.v1.SSOLoginRequest
-	115, // 112: parley.v1.ChatService.LinkSSOIdentity:input_type -> parley.v1.LinkSSOIdentityRequest
-	37,  // 113: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
-	6,   // 114: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
-	8,   // 115: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
-	10,  // 116: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
-	12,  // 117: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
-	14,  // 118: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
-	16,  // 119: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
-	18,  // 120: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
-	21,  // 121: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
-	23,  // 122: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
-	25,  // 123: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
-	28,  // 124: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
-	30,  // 125: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
-	32,  // 126: parley.v1.ChatService.AdoptWebhook:output_type -> parley.v1.AdoptWebhookResponse
-	34,  // 127: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
-	36,  // 128: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
-	45,  // 129: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
-	48,  // 130: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
-	50,  // 131: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
-	52,  // 132: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
-	54,  // 133: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
-	57,  // 134: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
-	59,  // 135: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
-	90,  // 136: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
-	62,  // 137: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
-	79,  // 138: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
-	64,  // 139: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
-	68,  // 140: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
-	70,  // 141: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
-	72,  // 142: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
-	74,  // 143: parley.v1.ChatService.ListAlerts:output_type -> parley.v1.ListAlertsResponse
-	77,  // 144: parley.v1.ChatService.ConfirmAlerts:output_type -> parley.v1.ConfirmAlertsResponse
-	81,  // 145: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
-	83,  // 146: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
-	88,  // 147: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
-	86,  // 148: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
-	92,  // 149: parley.v1.ChatService.CreateInvitation:output_type -> parley.v1.CreateInvitationResponse
-	94,  // 150: parley.v1.ChatService.ListInvitations:output_type -> parley.v1.ListInvitationsResponse
-	97,  // 151: parley.v1.ChatService.RevokeInvitation:output_type -> parley.v1.RevokeInvitationResponse
-	99,  // 152: parley.v1.ChatService.ListAccounts:output_type -> parley.v1.ListAccountsResponse
-	102, // 153: parley.v1.ChatService.SetDisabled:output_type -> parley.v1.SetDisabledResponse
-	104, // 154: parley.v1.ChatService.EnableBrowserPush:output_type -> parley.v1.EnableBrowserPushResponse
-	106, // 155: parley.v1.ChatService.CreateResetLink:output_type -> parley.v1.CreateResetLinkResponse
-	108, // 156: parley.v1.ChatService.ResetPassword:output_type -> parley.v1.ResetPasswordResponse
-	110, // 157: parley.v1.ChatService.BeginSSOLogin:output_type -> parley.v1.BeginSSOLoginResponse
-	112, // 158: parley.v1.ChatService.FinishSSOLogin:output_type -> parley.v1.FinishSSOLoginResponse
-	114, // 159: parley.v1.ChatService.SSOLogin:output_type -> parley.v1.SSOLoginResponse
-	116, // 160: parley.v1.ChatService.LinkSSOIdentity:output_type -> parley.v1.LinkSSOIdentityResponse
-	38,  // 161: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
-	114, // [114:162] is the sub-list for method output_type
-	66,  // [66:114] is the sub-list for method input_type
+	105, // 107: parley.v1.ChatService.AllowPushHost:input_type -> parley.v1.AllowPushHostRequest
+	107, // 108: parley.v1.ChatService.CreateResetLink:input_type -> parley.v1.CreateResetLinkRequest
+	109, // 109: parley.v1.ChatService.ResetPassword:input_type -> parley.v1.ResetPasswordRequest
+	111, // 110: parley.v1.ChatService.BeginSSOLogin:input_type -> parley.v1.BeginSSOLoginRequest
+	113, // 111: parley.v1.ChatService.FinishSSOLogin:input_type -> parley.v1.FinishSSOLoginRequest
+	115, // 112: parley.v1.ChatService.SSOLogin:input_type -> parley.v1.SSOLoginRequest
+	117, // 113: parley.v1.ChatService.LinkSSOIdentity:input_type -> parley.v1.LinkSSOIdentityRequest
+	37,  // 114: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
+	6,   // 115: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
+	8,   // 116: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
+	10,  // 117: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
+	12,  // 118: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
+	14,  // 119: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
+	16,  // 120: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
+	18,  // 121: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
+	21,  // 122: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
+	23,  // 123: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
+	25,  // 124: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
+	28,  // 125: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
+	30,  // 126: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
+	32,  // 127: parley.v1.ChatService.AdoptWebhook:output_type -> parley.v1.AdoptWebhookResponse
+	34,  // 128: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
+	36,  // 129: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
+	45,  // 130: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
+	48,  // 131: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
+	50,  // 132: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
+	52,  // 133: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
+	54,  // 134: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
+	57,  // 135: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
+	59,  // 136: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
+	90,  // 137: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
+	62,  // 138: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
+	79,  // 139: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
+	64,  // 140: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
+	68,  // 141: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
+	70,  // 142: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
+	72,  // 143: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
+	74,  // 144: parley.v1.ChatService.ListAlerts:output_type -> parley.v1.ListAlertsResponse
+	77,  // 145: parley.v1.ChatService.ConfirmAlerts:output_type -> parley.v1.ConfirmAlertsResponse
+	81,  // 146: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
+	83,  // 147: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
+	88,  // 148: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
+	86,  // 149: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
+	92,  // 150: parley.v1.ChatService.CreateInvitation:output_type -> parley.v1.CreateInvitationResponse
+	94,  // 151: parley.v1.ChatService.ListInvitations:output_type -> parley.v1.ListInvitationsResponse
+	97,  // 152: parley.v1.ChatService.RevokeInvitation:output_type -> parley.v1.RevokeInvitationResponse
+	99,  // 153: parley.v1.ChatService.ListAccounts:output_type -> parley.v1.ListAccountsResponse
+	102, // 154: parley.v1.ChatService.SetDisabled:output_type -> parley.v1.SetDisabledResponse
+	104, // 155: parley.v1.ChatService.EnableBrowserPush:output_type -> parley.v1.EnableBrowserPushResponse
+	106, // 156: parley.v1.ChatService.AllowPushHost:output_type -> parley.v1.AllowPushHostResponse
+	108, // 157: parley.v1.ChatService.CreateResetLink:output_type -> parley.v1.CreateResetLinkResponse
+	110, // 158: parley.v1.ChatService.ResetPassword:output_type -> parley.v1.ResetPasswordResponse
+	112, // 159: parley.v1.ChatService.BeginSSOLogin:output_type -> parley.v1.BeginSSOLoginResponse
+	114, // 160: parley.v1.ChatService.FinishSSOLogin:output_type -> parley.v1.FinishSSOLoginResponse
+	116, // 161: parley.v1.ChatService.SSOLogin:output_type -> parley.v1.SSOLoginResponse
+	118, // 162: parley.v1.ChatService.LinkSSOIdentity:output_type -> parley.v1.LinkSSOIdentityResponse
+	38,  // 163: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
+	115, // [115:164] is the sub-list for method output_type
+	66,  // [66:115] is the sub-list for method input_type
 	66,  // [66:66] is the sub-list for extension type_name
 	66,  // [66:66] is the sub-list for extension extendee
 	0,   // [0:66] is the sub-list for field type_name
@@ -8895,7 +8986,7 @@ func file_parley_v1_chat_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_parley_v1_chat_proto_rawDesc), len(file_parley_v1_chat_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   118,
+			NumMessages:   120,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -156,6 +156,7 @@ const (
 	ChatService_ListAccounts_FullMethodName      = "/parley.v1.ChatService/ListAccounts"
 	ChatService_SetDisabled_FullMethodName       = "/parley.v1.ChatService/SetDisabled"
 	ChatService_EnableBrowserPush_FullMethodName = "/parley.v1.ChatService/EnableBrowserPush"
+	ChatService_AllowPushHost_FullMethodName     = "/parley.v1.ChatService/AllowPushHost"
 	ChatService_CreateResetLink_FullMethodName   = "/parley.v1.ChatService/CreateResetLink"
 	ChatService_ResetPassword_FullMethodName     = "/parley.v1.ChatService/ResetPassword"
 	ChatService_BeginSSOLogin_FullMethodName     = "/parley.v1.ChatService/BeginSSOLogin"
@@ -311,6 +312,9 @@ type ChatServiceClient interface {
 	SetDisabled(ctx context.Context, in *SetDisabledRequest, opts ...grpc.CallOption) (*SetDisabledResponse, error)
 	// EnableBrowserPush lets the cluster send notifications to the push services of the known browsers.
 	EnableBrowserPush(ctx context.Context, in *EnableBrowserPushRequest, opts ...grpc.CallOption) (*EnableBrowserPushResponse, error)
+	// AllowPushHost lets the cluster send notifications to a host on the internet, with https on port 443.
+	// The nodes check at each connection that it has only public addresses; TestDevice shows the outcome.
+	AllowPushHost(ctx context.Context, in *AllowPushHostRequest, opts ...grpc.CallOption) (*AllowPushHostResponse, error)
 	// CreateResetLink returns, once, a code with which ResetPassword sets the password of a user who
 	// is not an administrator. It replaces that user's previous code.
 	// Errors: NO_SUCH_USER, TOO_MANY_INVITATIONS, BAD_REQUEST.
@@ -766,6 +770,16 @@ func (c *chatServiceClient) EnableBrowserPush(ctx context.Context, in *EnableBro
 	return out, nil
 }
 
+func (c *chatServiceClient) AllowPushHost(ctx context.Context, in *AllowPushHostRequest, opts ...grpc.CallOption) (*AllowPushHostResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AllowPushHostResponse)
+	err := c.cc.Invoke(ctx, ChatService_AllowPushHost_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *chatServiceClient) CreateResetLink(ctx context.Context, in *CreateResetLinkRequest, opts ...grpc.CallOption) (*CreateResetLinkResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CreateResetLinkResponse)
@@ -982,6 +996,9 @@ type ChatServiceServer interface {
 	SetDisabled(context.Context, *SetDisabledRequest) (*SetDisabledResponse, error)
 	// EnableBrowserPush lets the cluster send notifications to the push services of the known browsers.
 	EnableBrowserPush(context.Context, *EnableBrowserPushRequest) (*EnableBrowserPushResponse, error)
+	// AllowPushHost lets the cluster send notifications to a host on the internet, with https on port 443.
+	// The nodes check at each connection that it has only public addresses; TestDevice shows the outcome.
+	AllowPushHost(context.Context, *AllowPushHostRequest) (*AllowPushHostResponse, error)
 	// CreateResetLink returns, once, a code with which ResetPassword sets the password of a user who
 	// is not an administrator. It replaces that user's previous code.
 	// Errors: NO_SUCH_USER, TOO_MANY_INVITATIONS, BAD_REQUEST.
@@ -1140,6 +1157,9 @@ func (UnimplementedChatServiceServer) SetDisabled(context.Context, *SetDisabledR
 }
 func (UnimplementedChatServiceServer) EnableBrowserPush(context.Context, *EnableBrowserPushRequest) (*EnableBrowserPushResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method EnableBrowserPush not implemented")
+}
+func (UnimplementedChatServiceServer) AllowPushHost(context.Context, *AllowPushHostRequest) (*AllowPushHostResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AllowPushHost not implemented")
 }
 func (UnimplementedChatServiceServer) CreateResetLink(context.Context, *CreateResetLinkRequest) (*CreateResetLinkResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CreateResetLink not implemented")
@@ -1914,6 +1934,24 @@ func _ChatService_EnableBrowserPush_Handler(srv interface{}, ctx context.Context
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ChatService_AllowPushHost_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AllowPushHostRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChatServiceServer).AllowPushHost(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChatService_AllowPushHost_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChatServiceServer).AllowPushHost(ctx, req.(*AllowPushHostRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ChatService_CreateResetLink_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CreateResetLinkRequest)
 	if err := dec(in); err != nil {
@@ -2206,6 +2244,10 @@ var ChatService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "EnableBrowserPush",
 			Handler:    _ChatService_EnableBrowserPush_Handler,
+		},
+		{
+			MethodName: "AllowPushHost",
+			Handler:    _ChatService_AllowPushHost_Handler,
 		},
 		{
 			MethodName: "CreateResetLink",

@@ -6,9 +6,18 @@ var (
 
 	// SetPolicy changes one setting, and returns the whole policy.
 	SetPolicy = newAction[PolicySetting, Policy]("policy-set")
+
+	// PreviewPolicy says what [SetPolicy] would do, and changes nothing.
+	PreviewPolicy = newAction[PolicySetting, PolicyEffect]("policy-preview")
 )
 
-// PolicySetting is the request of [SetPolicy].
+// PolicyEffect is the result of [PreviewPolicy].
+type PolicyEffect struct {
+	LockedOutUsers uint64 `json:"locked_out_users"` // who could not log in, because they have no password
+	CutOffDevices  int    `json:"cut_off_devices"`  // whose hosts would no longer be allowed
+}
+
+// PolicySetting is the request of [SetPolicy] and [PreviewPolicy].
 type PolicySetting struct {
 	Key   string `json:"key"` // as in 'parley admin policy KEY VALUE'
 	Value string `json:"value"`

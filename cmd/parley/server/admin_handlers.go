@@ -51,6 +51,7 @@ func (v *server) adminHandlers() []adminHandler {
 
 		handle(adminapi.GetPolicy, v.getPolicy),
 		handle(adminapi.SetPolicy, v.setPolicy),
+		handle(adminapi.PreviewPolicy, v.previewPolicy),
 
 		handle(adminapi.ListRooms, v.listRooms),
 		handle(adminapi.DeleteRoom, v.deleteRoom),

@@ -45,6 +45,23 @@ func (v *server) setPolicy(ctx context.Context, req adminapi.PolicySetting) (adm
 	return v.getPolicy(ctx, adminapi.None{})
 }
 
+func (v *server) previewPolicy(ctx context.Context, req adminapi.PolicySetting) (effect adminapi.PolicyEffect, err error) {
+	change, err := parsePolicyChange(req.Key, req.Value)
+	if err != nil {
+		return effect, err
+	}
+	if err := v.catchUp(ctx); err != nil {
+		return effect, err
+	}
+	if change.Auth != nil && *change.Auth == parley.AuthRequired {
+		effect.LockedOutUsers = v.node.UsersWithoutPassword()
+	}
+	if change.PushHosts != nil && change.PushHosts.Valid() {
+		effect.CutOffDevices = v.node.CountCutOffDevices(*change.PushHosts)
+	}
+	return effect, nil
+}
+
 // maxFileLimit is the largest value of the policy's file limits: 1 PiB.
 const maxFileLimit = 1 << 50
 

@@ -91,7 +91,10 @@ func readAnswer(d parley.Device, resp *http.Response) answer {
 // device's secret URL, addresses of the nodes' network, and bytes of the response.
 func describeError(err error) string {
 	timeout, isNetwork := errors.AsType[net.Error](err)
+	refusal, isRefusal := errors.AsType[hostRefusal](err)
 	switch {
+	case isRefusal:
+		return refusal.Error()
 	case errors.As(err, new(*net.DNSError)):
 		return "cannot resolve the host name"
 	case errors.Is(err, syscall.ECONNREFUSED):

@@ -55,23 +55,6 @@ const (
 	contact = "noreply@example.com"
 )
 
-// newClient returns the HTTP client for push services. It follows no redirects, because they could
-// lead to a host that the policy does not allow.
-func newClient(transport http.RoundTripper) *http.Client {
-	if transport == nil {
-		t := http.DefaultTransport.(*http.Transport).Clone()
-		t.MaxIdleConnsPerHost = 32
-		t.MaxResponseHeaderBytes = 16 << 10
-		// Pings detect a dead HTTP/2 connection, which all retries would otherwise keep using.
-		t.HTTP2 = &http.HTTP2Config{SendPingTimeout: postTimeout, PingTimeout: postTimeout}
-		transport = t
-	}
-	return &http.Client{
-		Transport: transport, Timeout: postTimeout,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}
-}
-
 // deliver posts a notification to the push service of its device.
 func (s *Sender) deliver(ctx context.Context, a *attempt) outcome {
 	j := s.newJob(jobNotify, a.user, a.item)

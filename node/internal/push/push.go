@@ -84,7 +84,7 @@ type Sender struct {
 
 // New returns a Sender. It does nothing before Run.
 func New(cfg Config) *Sender {
-	s := &Sender{Config: cfg, client: newClient(cfg.transport)}
+	s := &Sender{Config: cfg, client: newClient(cfg)}
 	s.outages.byService = make(map[string]outage)
 	s.detours.byService = make(map[string]detour)
 	s.refused.webhooks = make(map[fsm.Webhook]bool)

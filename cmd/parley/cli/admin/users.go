@@ -112,8 +112,8 @@ func (r *adminCmd) promoteCmd() *cobra.Command {
 		Long: `Promote makes a user an administrator. The user needs a password.
 
 In the web client, an administrator makes invitations and password-reset links, disables
-users, and turns notifications for browsers on. With a reset link, an administrator can
-take over the account of any user who is none.`,
+users, and allows notifications to browsers and to public ntfy hosts. With a reset link, an
+administrator can take over the account of any user who is not an administrator.`,
 		Args: cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runAction(cmd, r, adminapi.PromoteUser, adminapi.UserName{User: args[0]}, r.showUser("%s is an administrator"))
@@ -302,13 +302,15 @@ func (r *adminCmd) policyCmd() *cobra.Command {
   files SIZE                  quota for all files in the cluster; 0 turns files off
   push-hosts HOST...|none     the only hosts to which the cluster sends notifications, such
                               as ntfy.example.org or 10.0.0.5:8080; 'browsers' stands for
-                              the push services of the known browsers
+                              the push services of the known browsers; public:HOST, which
+                              administrators can add, needs https and public addresses
   push-text on|off            whether notifications have the text, or only who wrote and where
   stale-reads AGE             maximum age of the data that a node without a majority lets
                               people read, such as 7d or 12h; 0 turns that off
 
-'auth required' locks out users without a password. The command says how many there
-are. On a terminal, it asks first.`,
+'auth required' locks out users without a password, and 'push-hosts' cuts off the devices
+at hosts that the new list lacks. The command says how many there are.
+On a terminal, it asks first.`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 1 || len(args) > 2 && args[0] != "push-hosts" {
 				return cli.Usagef("parley admin policy: give both KEY and VALUE, or none")
@@ -319,26 +321,33 @@ are. On a terminal, it asks first.`,
 			if len(args) == 0 {
 				return runAction(cmd, r, adminapi.GetPolicy, adminapi.None{}, r.showPolicy)
 			}
-			a := adminapi.PolicySetting{Key: args[0], Value: strings.Join(args[1:], " ")}
-			requiresAuth := a.Key == "auth" && a.Value == parley.AuthRequired.String()
-			interactive := cli.IsTerminal(r.Stdin)
-			if requiresAuth && interactive {
-				if err := r.confirmLockout(cmd.Context()); err != nil {
-					return err
-				}
-			}
-			run := runAction[adminapi.PolicySetting, adminapi.Policy]
-			if requiresAuth || a.Key == "stale-reads" {
-				run = runRestriction[adminapi.PolicySetting, adminapi.Policy]
-			}
-			return run(cmd, r, adminapi.SetPolicy, a, func(p adminapi.Policy) error {
-				if requiresAuth && !interactive && p.WithoutPassword > 0 {
-					fmt.Fprintf(r.Stderr, "warning: %s\n", lockoutWarning(p))
-				}
-				return r.showPolicy(p)
-			})
+			return r.setPolicy(cmd, adminapi.PolicySetting{Key: args[0], Value: strings.Join(args[1:], " ")})
 		},
 	}
+}
+
+// setPolicy changes one setting. If that shuts out users or devices, it asks first on a terminal, and
+// otherwise warns.
+func (r *adminCmd) setPolicy(cmd *cobra.Command, setting adminapi.PolicySetting) error {
+	effect, err := adminapi.PreviewPolicy.Call(cmd.Context(), r.client(), setting)
+	if err != nil {
+		return r.ReportJSON(r.json, err)
+	}
+	warning, interactive := describePolicyEffect(effect), cli.IsTerminal(r.Stdin)
+	if warning != "" && interactive {
+		if err := cli.Confirm(r.Stdin, r.Stderr, warning+". Continue?"); err != nil {
+			return err
+		}
+	}
+	run := runAction[adminapi.PolicySetting, adminapi.Policy]
+	if setting.Key == "auth" && setting.Value == parley.AuthRequired.String() || setting.Key == "stale-reads" {
+		run = runRestriction[adminapi.PolicySetting, adminapi.Policy]
+	}
+	err = run(cmd, r, adminapi.SetPolicy, setting, r.showPolicy)
+	if err == nil && warning != "" && !interactive {
+		r.Warn(warning)
+	}
+	return err
 }
 
 // showPolicy prints one "KEY VALUE" line for each setting, as 'parley admin policy' accepts them.
@@ -362,18 +371,17 @@ func (r *adminCmd) showPolicy(p adminapi.Policy) error {
 	return err
 }
 
-func lockoutWarning(p adminapi.Policy) string {
-	return fmt.Sprintf("users without a password: %d; "+
-		"they cannot log in until 'parley admin passwd USER' gives them one", p.WithoutPassword)
-}
-
-// confirmLockout asks for a confirmation if there are users without a password.
-func (r *adminCmd) confirmLockout(ctx context.Context) error {
-	p, err := adminapi.GetPolicy.Call(ctx, r.client(), adminapi.None{})
-	if err != nil || p.WithoutPassword == 0 {
-		return err
+// describePolicyEffect returns the warning for a change of one setting, or "" if it needs none.
+func describePolicyEffect(e adminapi.PolicyEffect) string {
+	switch {
+	case e.LockedOutUsers > 0:
+		return fmt.Sprintf("users without a password: %d; "+
+			"they cannot log in until 'parley admin passwd USER' gives them one", e.LockedOutUsers)
+	case e.CutOffDevices > 0:
+		return fmt.Sprintf("devices that this change cuts off: %d; "+
+			"the new list replaces the old one, and they get no notifications until it has their hosts again", e.CutOffDevices)
 	}
-	return cli.Confirm(r.Stdin, r.Stderr, lockoutWarning(p)+". Continue?")
+	return ""
 }
 
 func (r *adminCmd) passwdCmd() *cobra.Command {
