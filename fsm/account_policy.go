@@ -11,7 +11,8 @@ func (c *contents) policyRecord(payload string) bool {
 
 // isPolicyInRange reports whether this binary knows a policy's modes, and supports its number of tokens.
 func isPolicyInRange(p parley.Policy) bool {
-	return p.Auth <= parley.AuthRequired && p.Registration <= parley.RegistrationInvite && p.Tokens <= maxTokens
+	return p.Auth <= parley.AuthRequired && p.Registration <= parley.RegistrationInvite &&
+		p.PushText <= parley.PushTextOff && p.Tokens <= maxTokens
 }
 
 // setPolicyCmd changes some settings of the policy of the cluster.

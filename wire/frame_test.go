@@ -31,7 +31,7 @@ func samples() []sample {
 		{ID: id + 1},
 	}
 	hash := parley.Hash{1, 2, 3, 4, 5, 6, 7, 8, 31: 32}
-	policy := parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite, Tokens: 8, Invites: 300, PushHosts: "browsers", PushText: true}
+	policy := parley.Policy{Auth: parley.AuthRequired, Registration: parley.RegistrationInvite, Tokens: 8, Invites: 300, PushHosts: "browsers", PushText: parley.PushTextOn}
 	room := parley.Room{
 		Name: "#ops", Settings: parley.RoomSettings{Topic: "disks", InviteOnly: true, RetentionMessages: 300},
 		Members: []parley.RoomMembership{{User: "ann", Role: parley.RoomOwner}}, Messages: 2, Bytes: 300,

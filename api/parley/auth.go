@@ -126,7 +126,7 @@ type Policy struct {
 	Invites      uint32 // maximum number of invitations with uses left; 0: 10,000
 
 	PushHosts PushHosts // where notifications may go; "" turns them off
-	PushText  bool      // notifications include the start of the text, not only sender and conversation
+	PushText  PushText  // how much of a text they show
 
 	// Quotas for files, in bytes. [NoFiles] forbids uploads.
 	FileSize     int64 // size of one file; 0: 25 MB

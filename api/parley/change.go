@@ -67,7 +67,7 @@ type PolicyChange struct {
 	Tokens       *uint32           `cbor:",omitzero"`
 	Invites      *uint32           `cbor:",omitzero"`
 	PushHosts    *PushHosts        `cbor:",omitzero"`
-	PushText     *bool             `cbor:",omitzero"`
+	PushText     *PushText         `cbor:",omitzero"`
 	FileSize     *int64            `cbor:",omitzero"`
 	FilesPerUser *int64            `cbor:",omitzero"`
 	Files        *int64            `cbor:",omitzero"`

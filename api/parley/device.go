@@ -253,6 +253,26 @@ func (h PushHosts) trustedService(host string) string {
 	return ""
 }
 
+// PushText says what notifications show besides the sender and the conversation.
+type PushText uint8
+
+// The values of PushText. The numbers are part of the protocols.
+const (
+	// PushTextTitles shows the titles of alerts on all devices, and the texts of messages only in browsers,
+	// whose push services cannot read them.
+	PushTextTitles PushText = 0
+	PushTextOn     PushText = 1 // shows titles and texts on all devices
+	PushTextOff    PushText = 2 // shows neither
+)
+
+// String returns "titles", "on" or "off".
+func (t PushText) String() string { return nameOf(t, "titles", "on", "off") }
+
+// ShowsMessagesOn reports whether the notifications of a device quote the beginning of a message.
+func (t PushText) ShowsMessagesOn(d Device) bool {
+	return t == PushTextOn || t == PushTextTitles && d.IsBrowser()
+}
+
 // QuietHours is a daily period during which only urgent messages notify.
 type QuietHours struct {
 	from, until string // such as "07:00", so they compare as strings

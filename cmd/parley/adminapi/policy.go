@@ -34,7 +34,7 @@ type Policy struct {
 	FilesPerUser int64  `json:"files_per_user"`
 	Files        int64  `json:"files"`
 	PushHosts    string `json:"push_hosts"`
-	PushText     bool   `json:"push_text"`
+	PushText     string `json:"push_text"`
 	// StaleReads is the maximum age of the data that a node without a majority serves, such as "7d";
 	// "0" if it serves none.
 	StaleReads string `json:"stale_reads"`

@@ -28,7 +28,7 @@ func (v *server) getPolicy(ctx context.Context, _ adminapi.None) (adminapi.Polic
 		FilesPerUser:    max(p.FilesPerUser, 0),
 		Files:           max(p.Files, 0),
 		PushHosts:       string(p.PushHosts),
-		PushText:        p.PushText,
+		PushText:        p.PushText.String(),
 		StaleReads:      formatStaleAge(p.StaleAge),
 		WithoutPassword: v.node.UsersWithoutPassword(),
 	}, nil
@@ -102,12 +102,16 @@ func parsePolicyChange(key, value string) (parley.PolicyChange, error) {
 		change.PushHosts = new(parley.PushHosts(""))
 	case key == "push-hosts":
 		change.PushHosts = new(parley.PushHosts(strings.Join(strings.Fields(strings.ReplaceAll(value, ",", " ")), " ")))
-	case key == "push-text" && (value == "on" || value == "off"):
-		change.PushText = new(value == "on")
+	case key == "push-text" && value == parley.PushTextTitles.String():
+		change.PushText = new(parley.PushTextTitles)
+	case key == "push-text" && value == parley.PushTextOn.String():
+		change.PushText = new(parley.PushTextOn)
+	case key == "push-text" && value == parley.PushTextOff.String():
+		change.PushText = new(parley.PushTextOff)
 	default:
 		return change, parley.Errorf(parley.CodeBadRequest,
 			"no policy %.20q %.20q: use auth open or required, registration open or invite, tokens N, invites N, "+
-				"file-size SIZE, files-per-user SIZE, files SIZE, push-hosts HOSTS or none, push-text on or off, "+
+				"file-size SIZE, files-per-user SIZE, files SIZE, push-hosts HOSTS or none, push-text titles, on or off, "+
 				"stale-reads AGE", key, value).WithReason(parley.ReasonBadPolicy)
 	}
 	return change, nil

@@ -298,7 +298,7 @@ func (s *Sender) composeAlerts(j job, d parley.Device) *Notification {
 		reminder:     j.Reminder,
 		counted:      counted{stream.View, stream.Newest},
 	}
-	if !s.State.Policy().PushText {
+	if s.State.Policy().PushText == parley.PushTextOff {
 		n.Title = countAlerts(stream.Count)
 	}
 	if d.Service() == parley.ServiceNtfy {

@@ -127,7 +127,7 @@ func (s *Sender) compose(j job, d parley.Device) (*Notification, error) {
 	} else if m == nil || j.Reminder > 0 || m.ID <= sub.Read || s.isQuiet(&sub) {
 		return nil, err
 	}
-	n := describe(&sub, m, delivery, policy.PushText)
+	n := describe(&sub, m, delivery, policy.PushText.ShowsMessagesOn(d))
 	if n.Urgent && d.Service() == parley.ServiceNtfy {
 		n.confirmSecret = s.State.ConfirmSecret(j.User, j.Device, j.Message, fsm.AlertView{})
 	}

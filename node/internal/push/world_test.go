@@ -133,7 +133,11 @@ func (w *world) do(user string, c parley.Command) parley.Result {
 	return r
 }
 
-func (w *world) policy(hosts parley.PushHosts, text bool) {
+func (w *world) policy(hosts parley.PushHosts, withText bool) {
+	text := parley.PushTextOff
+	if withText {
+		text = parley.PushTextOn
+	}
 	w.do("admin", parley.SetPolicy{Change: parley.Policy{PushHosts: hosts, PushText: text}.AsChange()})
 }
 

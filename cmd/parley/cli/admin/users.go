@@ -304,7 +304,9 @@ func (r *adminCmd) policyCmd() *cobra.Command {
                               as ntfy.example.org or 10.0.0.5:8080; 'browsers' stands for
                               the push services of the known browsers; public:HOST, which
                               administrators can add, needs https and public addresses
-  push-text on|off            whether notifications have the text, or only who wrote and where
+  push-text titles|on|off     what notifications show: 'titles' sends the titles of alerts to
+                              all devices, and the texts of messages only to browsers, which
+                              is encrypted; 'on' sends both to all devices, and 'off' neither
   stale-reads AGE             maximum age of the data that a node without a majority lets
                               people read, such as 7d or 12h; 0 turns that off
 
@@ -352,10 +354,6 @@ func (r *adminCmd) setPolicy(cmd *cobra.Command, setting adminapi.PolicySetting)
 
 // showPolicy prints one "KEY VALUE" line for each setting, as 'parley admin policy' accepts them.
 func (r *adminCmd) showPolicy(p adminapi.Policy) error {
-	pushText := "off"
-	if p.PushText {
-		pushText = "on"
-	}
 	var b strings.Builder
 	fmt.Fprintln(&b, "auth", p.Auth)
 	fmt.Fprintln(&b, "registration", p.Registration)
@@ -365,7 +363,7 @@ func (r *adminCmd) showPolicy(p adminapi.Policy) error {
 	fmt.Fprintln(&b, "files-per-user", cli.FormatExactSize(p.FilesPerUser))
 	fmt.Fprintln(&b, "files", cli.FormatExactSize(p.Files))
 	fmt.Fprintln(&b, "push-hosts", cmp.Or(p.PushHosts, "none"))
-	fmt.Fprintln(&b, "push-text", pushText)
+	fmt.Fprintln(&b, "push-text", p.PushText)
 	fmt.Fprintln(&b, "stale-reads", p.StaleReads)
 	_, err := fmt.Fprint(r.Stdout, b.String())
 	return err
