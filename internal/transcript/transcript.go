@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/alarm"
 	"github.com/parley-chat/parley/internal/name"
 )
 
@@ -50,7 +51,7 @@ func (d *document) collect(messages []parley.Message) (entries []*entry) {
 	for _, m := range messages {
 		switch kind, subject := m.Attributes.Kind(), d.subject(m); {
 		case kind == parley.KindEdit && m.Body == "": // its message was deleted
-		case subject != nil && verbs[kind] != "":
+		case subject != nil && verbs[kind] != "" && alarm.DescribeConfirmedAlerts(&m) == "":
 			subject.changes = append(subject.changes, m)
 		default:
 			e := &entry{Message: m}
@@ -75,6 +76,13 @@ var verbs = map[string]string{
 	parley.KindCancel:    "canceled",
 }
 
+func verbOf(m *parley.Message) string {
+	if alarm.IsResolvedByEdit(m) {
+		return "resolved"
+	}
+	return verbs[m.Attributes.Kind()]
+}
+
 func (d *document) write(e *entry) {
 	if day := e.Time.UTC().Format(time.DateOnly); day != d.day {
 		d.day = day
@@ -88,10 +96,12 @@ func (d *document) write(e *entry) {
 		head += " (deleted by " + escape(e.Attributes.Get(parley.AttrDeletedBy)) + ")"
 	case kind == parley.KindRedacted:
 		head += " (deleted)"
+	case alarm.DescribeConfirmedAlerts(&e.Message) != "":
+		head += " " + escape(alarm.DescribeConfirmedAlerts(&e.Message))
 	case subject != nil:
 		head += fmt.Sprintf(" replied to %s (%s)", sender(subject.Message), d.when(subject.Message))
 	case e.Attributes.Get(parley.AttrRe) != "":
-		head += " " + cmp.Or(verbs[kind], "replied to") + " an earlier message"
+		head += " " + cmp.Or(verbOf(&e.Message), "replied to") + " an earlier message"
 	}
 	if e.Attributes.Urgent() {
 		head += " (urgent)"
@@ -100,10 +110,10 @@ func (d *document) write(e *entry) {
 	d.quote("", e.Message)
 	for _, m := range e.changes {
 		head := fmt.Sprintf("- %s %s", d.when(m), sender(m))
-		if kind := m.Attributes.Kind(); kind == parley.KindReaction {
+		if m.Attributes.Kind() == parley.KindReaction {
 			d.paragraph("%s reacted: %s", head, escape(m.Body))
 		} else {
-			d.paragraph("%s %s this message", head, verbs[kind])
+			d.paragraph("%s %s this message", head, verbOf(&m))
 			d.quote("  ", m)
 		}
 	}

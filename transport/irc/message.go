@@ -13,6 +13,7 @@ import (
 	"github.com/ergochat/irc-go/ircmsg"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/alarm"
 )
 
 const (
@@ -352,7 +353,7 @@ func (c *conn) messageLinesFor(caps capability, msg *parley.Message, how deliver
 	case parley.KindAction:
 		before, after = ctcpAction, ctcp
 	case parley.KindConfirm, parley.KindCancel:
-		before, text, after = ctcpAction, describeStop(msg.Attributes), ctcp
+		before, text, after = ctcpAction, alarm.DescribeStop(msg), ctcp
 	case parley.KindReaction:
 		if !caps.has(capMessageTags) {
 			return only()
@@ -376,14 +377,18 @@ func (c *conn) messageLinesFor(caps capability, msg *parley.Message, how deliver
 		if values[parley.AttrName]+values[parley.AttrHook] != "" { // from a bot or webhook: bots do not reply to a NOTICE
 			l.command = "NOTICE"
 		}
-		text = "(correction) " + text
+		if !alarm.IsResolvedByEdit(msg) {
+			text = "(correction) " + text
+		}
 	case parley.KindRedacted:
 		return only()
 	case parley.KindMissing:
 		params := []string{to, "Older messages of " + to + " are no longer kept."}
 		return only(line{source: c.g.server, command: "NOTICE", params: params, time: msg.Time})
 	}
-	if msg.Attributes.Urgent() {
+	if alarm.IsResolvedByEdit(msg) {
+		text = "(resolved) " + text
+	} else if msg.Attributes.Urgent() {
 		text = urgentPrefix(how) + text
 	}
 	if how == deliveryReplay && !caps.has(capServerTime) {

@@ -2,11 +2,11 @@ package irc
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/alarm"
 	"github.com/parley-chat/parley/internal/pause"
 	"github.com/parley-chat/parley/transport"
 )
@@ -17,7 +17,8 @@ const confirmWord = "!confirm"
 
 func isConfirmWord(text string) bool { return strings.EqualFold(strings.TrimSpace(text), confirmWord) }
 
-// confirm confirms the open urgent message of a conversation, and returns the reply to the client.
+// confirm confirms the open urgent message of a conversation, or the alerts of one of its webhooks. It returns
+// the reply to the client.
 func (c *conn) confirm(to string) line {
 	found, err := c.get(parley.GetReport{Conversation: to, By: c.nick})
 	switch {
@@ -28,8 +29,11 @@ func (c *conn) confirm(to string) line {
 	case found.Reports[0].State != parley.UrgentOpen:
 		return c.numeric("NOTICE", "No urgent message waits in "+to+". The last one: "+found.Reports[0].Outcome.String()+".")
 	}
-	m := found.Reports[0].Message
-	r, err := c.do(parley.Confirmation(c.nick, to, m.ID))
+	report := c.mail.alarm.raised.AsShown(&found.Reports[0])
+	m := report.Message
+	r, err := c.do(report.Confirmation(c.nick))
+	c.mail.alarm.raised.Rearm(report)
+	c.mail.checkUrgent()
 	switch {
 	case err != nil || r.Code != parley.CodeOK:
 		return c.sendRefusal("PRIVMSG", to, r, err)
@@ -48,24 +52,13 @@ func urgentPrefix(how delivery) string {
 	return "(urgent) "
 }
 
-// describeStop returns the action that shows a confirmation or a cancellation.
-func describeStop(attrs parley.Attributes) string {
-	switch via := attrs.Get(parley.AttrVia); {
-	case attrs.Kind() == parley.KindCancel:
-		return "canceled an urgent message"
-	case via != "":
-		return "confirmed an urgent message from " + via
-	}
-	return "confirmed an urgent message"
-}
-
 // urgentAlarm tells a client when an urgent message becomes one for its user. The message itself need not
 // highlight that user, who may be on call, be only invited, or get it by an escalation. The fields are
 // guarded by mailWatcher.mu.
 type urgentAlarm struct {
-	running bool               // a goroutine is checking, or rests after that
-	stale   bool               // it must check again
-	raised  []parley.MessageID // the open messages that the client has been told of; only that goroutine uses it
+	running bool          // a goroutine is checking, or rests after that
+	stale   bool          // it must check again
+	raised  alarm.Tracker // what the client has been told of; it has its own lock
 
 	lastActive time.Time // when the cluster was last told that a person uses this client
 }
@@ -113,13 +106,12 @@ func (m *mailWatcher) raiseAlarms() {
 	if err != nil {
 		return
 	}
-	var waiting []parley.MessageID
-	for _, report := range r.Reports {
+	reports, deferred := m.alarm.raised.Update(r.Reports, time.Now())
+	if deferred {
+		m.checkUrgent()
+	}
+	for _, report := range reports {
 		urgent := report.Message
-		waiting = append(waiting, urgent.ID)
-		if slices.Contains(m.alarm.raised, urgent.ID) {
-			continue
-		}
 		from := nickOf(urgent.From)
 		if strings.HasPrefix(report.Conversation, "#") && urgent.From != report.Conversation {
 			from += " in " + report.Conversation
@@ -127,7 +119,6 @@ func (m *mailWatcher) raiseAlarms() {
 		c.send(c.numeric("NOTICE", c.currentNick()+": urgent, from "+from+": "+stripLineBreaks(urgent.Body)))
 		c.send(c.numeric("NOTICE", "To take it: /msg "+report.Conversation+" "+confirmWord))
 	}
-	m.alarm.raised = waiting
 }
 
 // noteActive tells the cluster that a person has just written, and so would see an urgent message. It does

@@ -59,7 +59,11 @@ func (c *chat) Send(ctx context.Context, in *parleyv1.SendRequest) (*parleyv1.Se
 	if err != nil {
 		return nil, err
 	}
-	return &parleyv1.SendResponse{MessageId: r.Message.String(), Warning: r.Warning}, nil
+	out := &parleyv1.SendResponse{Warning: r.Warning}
+	if r.Message != 0 { // a webhook's alert can page without a message
+		out.MessageId = r.Message.String()
+	}
+	return out, nil
 }
 
 func (c *chat) Inbox(ctx context.Context, in *parleyv1.InboxRequest) (*parleyv1.InboxResponse, error) {

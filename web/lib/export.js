@@ -12,7 +12,22 @@ const verbs = new Map([
   ['reaction', 'reacted to'],
   ['redaction', 'deleted'],
   ['confirm', 'confirmed'],
+  ['cancel', 'canceled'],
 ]);
+
+/** @param {Message} message */
+const verbOf = ({ kind, attributes }) =>
+  kind === 'edit' && attributes?.alert === 'resolved' ? 'resolved' : verbs.get(kind);
+
+/**
+ * describeConfirmedAlerts returns a text such as "confirmed 8 alerts" for a confirmation that is not about one message.
+ * @param {Message} message
+ */
+function describeConfirmedAlerts({ kind, body, attributes }) {
+  if (kind !== 'confirm') return '';
+  if (body?.endsWith(' alerts')) return body;
+  return attributes?.re ? '' : 'confirmed an alert';
+}
 
 /**
  * toMarkdown returns the document, with times in UTC. Edits and reactions appear below their message, or on their own
@@ -47,7 +62,7 @@ function collect(messages) {
   for (const message of messages) {
     if (message.kind === 'edit' && !message.body) continue; // its message was deleted
     const subject = byID.get(message.attributes?.re);
-    if (subject && verbs.has(message.kind)) {
+    if (subject && verbs.has(message.kind) && !describeConfirmedAlerts(message)) {
       subject.changes.push(message);
       continue;
     }
@@ -70,8 +85,10 @@ function heading(message, subject, day) {
   if (message.kind === 'redacted') {
     return deletedBy ? `${start} (deleted by ${escapeMarkdown(deletedBy)})` : `${start} (deleted)`;
   }
+  const confirmed = describeConfirmedAlerts(message);
+  if (confirmed) return `${start} ${escapeMarkdown(confirmed)}`;
   if (subject) return `${start} replied to ${senderOf(subject)} (${timeOf(subject, day)})`;
-  if (re) return `${start} ${verbs.get(message.kind) ?? 'replied to'} an earlier message`;
+  if (re) return `${start} ${verbOf(message) ?? 'replied to'} an earlier message`;
   return start;
 }
 
@@ -82,7 +99,7 @@ function heading(message, subject, day) {
 function describeChange(change, day) {
   const start = `- ${timeOf(change, day)} ${senderOf(change)}`;
   if (change.kind === 'reaction') return `${start} reacted: ${escapeMarkdown(change.body ?? '')}`;
-  return `${start} ${verbs.get(change.kind)} this message${quote(change, '  ')}`;
+  return `${start} ${verbOf(change)} this message${quote(change, '  ')}`;
 }
 
 /** @param {Message} message */
@@ -119,7 +136,7 @@ const activeMarkdown = /<[^ \t\n\f\r]|!\[|\]:|\]\((?:[^h]|h[^t]|ht[^t]|htt[^p])/
  */
 function quote(message, indent) {
   const body = (message.kind === 'action' ? '/me ' : '') + withFile(message);
-  if (!body || message.kind === 'confirm') return '';
+  if (!body || message.kind === 'confirm' || message.kind === 'cancel') return '';
   const isActive = activeMarkdown.test(body);
   const lines = (isActive ? inCodeBlock(body) : body).split(lineEnd);
   return lines.map(line => `\n${indent}> ${line}`).join(isActive ? '' : '  ');

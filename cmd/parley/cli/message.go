@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/alarm"
 	"github.com/parley-chat/parley/internal/markup"
 )
 
@@ -60,6 +61,9 @@ func PrintLine(w io.Writer, at time.Time, text string) error {
 // passed through escape, which must make it safe to print.
 func FormatMessage(m parley.Message, escape func(string) string) string {
 	m.Body = markup.Plain(&m)
+	if alarm.IsResolvedByEdit(&m) {
+		return FormatSender(m) + ": (resolved) " + escape(m.Body)
+	}
 	if m.Attributes.Get(parley.AttrEdited) != "" {
 		m.Body += " (edited)"
 	}
@@ -67,13 +71,8 @@ func FormatMessage(m parley.Message, escape func(string) string) string {
 		m.Body = "(urgent) " + m.Body
 	}
 	switch m.Attributes.Kind() {
-	case parley.KindConfirm:
-		if via := m.Attributes.Get(parley.AttrVia); via != "" {
-			return FormatSender(m) + " confirmed an urgent message from " + Escape(via)
-		}
-		return FormatSender(m) + " confirmed an urgent message"
-	case parley.KindCancel:
-		return FormatSender(m) + " canceled an urgent message"
+	case parley.KindConfirm, parley.KindCancel:
+		return FormatSender(m) + " " + Escape(alarm.DescribeStop(&m))
 	case parley.KindEdit:
 		return FormatSender(m) + " corrected: " + escape(cmp.Or(m.Body, formatDeleted(m)))
 	case parley.KindAction:

@@ -63,7 +63,7 @@ type backend struct {
 // chat is the read-eval-print loop of 'parley chat'.
 //
 // Commands run one at a time on the goroutine that calls run. While a user is logged in, a second
-// goroutine prints incoming messages; disconnect stops it and waits for it.
+// goroutine prints incoming messages, and a third one alarms; disconnect stops them and waits for them.
 type chat struct {
 	backend
 	screen screen
@@ -82,6 +82,7 @@ type chat struct {
 
 	recent recentMessages // what the user can reply to
 	echoes echoFilter
+	alarms *alarms // replaced at each login, while nothing receives
 
 	outcome struct{ misunderstood, unanswered bool } // decides the exit status
 
@@ -212,6 +213,7 @@ func (c *chat) run(ctx context.Context, user string) error {
 		c.close()
 	}()
 	c.progress = make(chan struct{})
+	c.alarms = newAlarms()
 	if user != "" {
 		c.runCommand(ctx, chatCommand{verb: "connect", target: user})
 	}
@@ -591,6 +593,7 @@ func (c *chat) connect(ctx context.Context, user string, password parley.Secret)
 	}
 	c.close()
 	c.backend = next
+	c.alarms = newAlarms()
 	receiving, stop := context.WithCancel(context.WithoutCancel(ctx))
 	stopped := make(chan struct{})
 	c.mu.Lock()
@@ -601,7 +604,11 @@ func (c *chat) connect(ctx context.Context, user string, password parley.Secret)
 	c.screen.print(fmt.Sprintf("ok: connected as %s, %d unread", cli.Escape(user), box.Unread))
 	go func() {
 		defer close(stopped)
+		var following sync.WaitGroup
+		following.Go(func() { c.followAlarms(receiving, user) })
 		c.showMessages(receiving, user, opened.Session.Index())
+		stop()
+		following.Wait()
 	}()
 	return nil
 }
@@ -613,7 +620,7 @@ func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint6
 	inBacklog := false
 	backlog := make(backlogFilter)
 	roomsCounted := c.interactive && c.showUnreadRooms(ctx, user)
-	urgent := c.showUrgent(ctx, user, nil)
+	c.showUrgent(ctx, user)
 	muted := mutedConversations{service: c.Service, user: user}
 	for m, err := range c.receive(parley.WithEvents(ctx), user) {
 		if ctx.Err() != nil {
@@ -628,14 +635,16 @@ func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint6
 			c.recent.noteEvent(m.Event)
 			muted.noteEvent(m.Event)
 			if affectsUrgent(m.Event) {
-				urgent = c.showUrgent(ctx, user, urgent)
+				c.alarms.checkSoon()
 			}
 			continue
 		}
-		if m.Attributes.Urgent() { // its event may be older than the watch
-			urgent = c.showUrgent(ctx, user, urgent)
+		if m.Attributes.Urgent() && name.IsRoom(m.From) { // its event may be older than the watch
+			c.alarms.checkSoon()
+		} else if m.Attributes.Urgent() { // a person's alarm takes the place of the message, so it cannot wait
+			c.showUrgent(ctx, user)
 		}
-		if c.interactive && urgent.cover(m) { // a pipe shows no alarms
+		if c.alarms.cover(m) {
 			c.markShown(m.ID)
 			continue
 		}
@@ -645,7 +654,7 @@ func (c *chat) showMessages(ctx context.Context, user string, connectIndex uint6
 			continue
 		}
 		missed := m.ID.Index() <= connectIndex
-		if missed && roomsCounted && !backlog.admit(m, user, urgent) {
+		if missed && roomsCounted && !backlog.admit(m, user, c.alarms) {
 			c.markShown(m.ID)
 			continue
 		}

@@ -50,8 +50,8 @@ type backlogFilter map[string]bool
 
 // admit reports whether m is a direct message, a mention, an urgent message that is still open, or a
 // later change to one of these. Without the changes, the user would act on a request that was withdrawn.
-func (f backlogFilter) admit(m parley.Message, user string, urgent alarmTexts) bool {
-	if _, isOpen := urgent[m.ID]; isOpen || !name.IsRoom(m.To) || mentionsUser(m, user) {
+func (f backlogFilter) admit(m parley.Message, user string, urgent *alarms) bool {
+	if urgent.ShownMessage(m.ID) != nil || !name.IsRoom(m.To) || mentionsUser(m, user) {
 		f[m.ID.String()] = true
 		if m.Attributes.Kind() == parley.KindEdit { // later changes refer to the original
 			f[m.Attributes.Get(parley.AttrRe)] = true

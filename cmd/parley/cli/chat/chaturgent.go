@@ -1,44 +1,77 @@
 package chat
 
 import (
+	"cmp"
 	"context"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/alarm"
+	"github.com/parley-chat/parley/internal/pause"
 )
 
-// alarmTexts has, for each urgent message that waits for the user, how its alarm has described it.
-type alarmTexts map[parley.MessageID]string
-
-// cover reports whether an alarm has shown all of a message. The alarm of a long one has only its beginning.
-func (a alarmTexts) cover(m parley.Message) bool {
-	text, raised := a[m.ID]
-	return raised && text == describeUrgent(m)
+// alarms has the alarms of one login.
+type alarms struct {
+	alarm.Tracker
+	checking sync.Mutex    // keeps an older answer of the cluster from replacing a newer one
+	stale    chan struct{} // has an element if followAlarms must check again
 }
 
-// showUrgent reads which urgent messages wait for the user, and raises an alarm for each that is not in
-// known. It returns all of them.
-func (c *chat) showUrgent(ctx context.Context, user string, known alarmTexts) alarmTexts {
+func newAlarms() *alarms { return &alarms{stale: make(chan struct{}, 1)} }
+
+// cover reports whether an alarm has shown all of a message. The alarm of a long one has only its beginning.
+func (a *alarms) cover(m parley.Message) bool {
+	shown := a.ShownMessage(m.ID)
+	return shown != nil && describeUrgent(*shown) == describeUrgent(m)
+}
+
+func (a *alarms) checkSoon() {
+	select {
+	case a.stale <- struct{}{}:
+	default:
+	}
+}
+
+// alarmInterval is the least time between two checks of followAlarms. In a storm, events come much faster.
+const alarmInterval = time.Second
+
+// followAlarms makes the checks that checkSoon asks for, until ctx is done.
+func (c *chat) followAlarms(ctx context.Context, user string) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.alarms.stale:
+			c.showUrgent(ctx, user)
+			pause.For(ctx, alarmInterval)
+		}
+	}
+}
+
+// showUrgent reads which urgent messages and alerts wait for the user, and raises an alarm for the new ones.
+func (c *chat) showUrgent(ctx context.Context, user string) {
+	if !c.interactive { // a pipe shows no alarms
+		return
+	}
+	c.alarms.checking.Lock()
+	defer c.alarms.checking.Unlock()
 	r, err := parley.Ask(ctx, c, parley.ListUrgent{User: user}) // the client retries until the cluster answers
 	if err != nil {
-		return known
+		return
 	}
-	var alarms []string
-	waiting := make(alarmTexts)
-	for _, report := range r.Reports {
+	reports, deferred := c.alarms.Update(r.Reports, time.Now())
+	if deferred {
+		c.alarms.checkSoon()
+	}
+	var lines []string
+	for _, report := range reports {
 		m := *report.Message
-		text, raised := known[m.ID]
-		if !raised {
-			text = describeUrgent(m)
-			alarms = append(alarms, formatTime(m.Time)+" URGENT: "+text+" -- type /confirm to take it")
-			if c.interactive { // a pipe shows no alarms
-				c.recent.add(m, report.Conversation)
-			}
-		}
-		waiting[m.ID] = text
+		lines = append(lines, formatTime(m.Time)+" URGENT: "+describeUrgent(m)+" -- type /confirm to take it")
+		c.recent.add(m, report.Conversation)
 	}
-	c.screen.urgent(len(waiting), alarms)
-	return waiting
+	c.screen.urgent(len(r.Reports), lines)
 }
 
 // affectsUrgent reports whether an event can change which urgent messages wait for the user.
@@ -46,26 +79,40 @@ func affectsUrgent(e *parley.Event) bool {
 	return e.Kind == parley.EventUrgent || e.Kind == parley.EventResync || e.Kind == parley.EventRoomDeleted
 }
 
-// confirm confirms an urgent message in a conversation. Without one, it takes the newest message that waits
-// for the user, wherever that is, or else one in the open conversation.
+// confirm confirms an urgent message, or the alerts that the last alarm of a webhook has counted.
 func (c *chat) confirm(ctx context.Context, conversation string) (answer string, err error) {
-	q := parley.GetReport{Conversation: conversation, By: c.currentUser()}
-	if conversation == "" {
-		r, err := parley.Ask(ctx, c, parley.ListUrgent{User: q.By})
-		switch {
-		case err != nil:
-			return "", err
-		case len(r.Reports) > 0:
-			newest := r.Reports[len(r.Reports)-1]
-			q.Conversation, q.ID = newest.Conversation, newest.Message.ID
-		case c.conversation == "":
-			return "", parley.Errorf(parley.CodeBadRequest, "no urgent message waits for you")
-		default:
-			q.Conversation = c.conversation
-		}
+	user := c.currentUser()
+	report, err := c.chooseUrgent(ctx, user, conversation)
+	if err != nil {
+		return "", err
 	}
-	done, m, err := confirmUrgent(ctx, c, c.session, q)
-	return "ok: " + string(done) + " " + describeUrgent(m), err
+	report = c.alarms.AsShown(report)
+	done, err := confirmReport(ctx, c.session, report, user)
+	c.alarms.Rearm(report)
+	c.alarms.checkSoon()
+	return "ok: " + string(done) + " " + describeUrgent(*report.Message), err
+}
+
+// chooseUrgent returns what to confirm in a conversation. Without one, it takes the newest that waits for the
+// user, wherever that is, or else one in the open conversation. People come before webhooks.
+func (c *chat) chooseUrgent(ctx context.Context, user, conversation string) (*parley.Report, error) {
+	if conversation != "" {
+		return findUrgent(ctx, c, parley.GetReport{Conversation: conversation, By: user})
+	}
+	r, err := parley.Ask(ctx, c, parley.ListUrgent{User: user})
+	switch {
+	case err != nil:
+		return nil, err
+	case len(r.Reports) == 0 && c.conversation == "":
+		return nil, parley.Errorf(parley.CodeBadRequest, "no urgent message waits for you")
+	case len(r.Reports) == 0:
+		return c.chooseUrgent(ctx, user, c.conversation)
+	}
+	waiting := r.Reports
+	if firstWebhook := slices.IndexFunc(waiting, func(r parley.Report) bool { return r.Alerts > 0 }); firstWebhook > 0 {
+		waiting = waiting[:firstWebhook]
+	}
+	return new(slices.MaxFunc(waiting, func(a, b parley.Report) int { return cmp.Compare(a.Message.ID, b.Message.ID) })), nil
 }
 
 // activeEvery is the least time between two reports that the user is at the terminal.

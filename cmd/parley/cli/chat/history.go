@@ -12,6 +12,7 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
 	"github.com/parley-chat/parley/cmd/parley/cli"
+	"github.com/parley-chat/parley/internal/alarm"
 	"github.com/parley-chat/parley/internal/markup"
 	"github.com/parley-chat/parley/internal/transcript"
 )
@@ -112,7 +113,9 @@ func (h *historyCmd) print(ctx context.Context, s parley.Service, q parley.Histo
 		if m.Attributes.Urgent() {
 			urgent[m.ID.String()] = m
 		}
-		if kind := m.Attributes.Kind(); !h.JSON && (kind == parley.KindConfirm || kind == parley.KindCancel) {
+		kind := m.Attributes.Kind()
+		stopsOneMessage := kind == parley.KindCancel || kind == parley.KindConfirm && alarm.DescribeConfirmedAlerts(&m) == ""
+		if stopsOneMessage && !h.JSON {
 			err = h.printStop(m, urgent)
 		} else {
 			err = printStored(&h.ClientCmd, m, h.ids)

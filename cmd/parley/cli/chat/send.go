@@ -37,7 +37,8 @@ An urgent message notifies each minute until somebody confirms it, for 30 minute
 In a room, it notifies those whom it names with @name, or else the member who is on call,
 and later all members. Send prints who was notified, who was not, and why. The exit status
 is 5 if nobody at all can be reached. With --wait, it is 0 after a confirmation, and 4
-without one.`,
+without one. With a webhook's token, the message is an alert: it pages until somebody
+confirms it, and the status is 5 at once if it notifies no device.`,
 		Example: "  parley send '#ops' 'db-1 is down' --urgent --wait 5m || parley send boss 'nobody answers' --urgent",
 		Args:    cli.MinArgs("the user's name, or " + cli.RoomArg + ","),
 		RunE: func(cmd *cobra.Command, args []string) error {

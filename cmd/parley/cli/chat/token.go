@@ -72,12 +72,7 @@ func newTokenIssueCmd(a *cli.App) *cobra.Command {
 				_, node := c.Node()
 				hook := fmt.Sprintf("%s://%s/hooks/%s", scheme, node, string(text))
 				answer["url"] = hook
-				urls := "URL for webhooks: " + hook
-				if urgent {
-					answer["urgent_url"] = hook + "?urgent"
-					urls += "\nURL that pages:   " + hook + "?urgent"
-				}
-				return q.PrintResult(err, answer, "%s\n%s", string(text), urls)
+				return q.PrintResult(err, answer, "%s\nURL for webhooks: %s", string(text), hook)
 			})
 		},
 	}
@@ -87,7 +82,7 @@ func newTokenIssueCmd(a *cli.App) *cobra.Command {
 	f.StringVar(&room, "room", "",
 		"the only `room` that the token can be used for, such as '#ops'; needs --scope send-only or read-only")
 	f.StringVar(&label, "label", "", "`description` for people, at most 64 bytes")
-	f.BoolVar(&urgent, "urgent", false, "let the webhook page: a post to its URL with ?urgent is an urgent message")
+	f.BoolVar(&urgent, "urgent", false, "let the webhook page: its posts are alerts, which notify until they are confirmed or resolved")
 	f.DurationVar(&expires, "expires", 0, "`time` until the token expires (0 = never)")
 	return cmd
 }

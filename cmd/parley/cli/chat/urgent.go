@@ -33,11 +33,10 @@ func sendUrgent(q *cli.ClientCmd, cmd *cobra.Command, m draft, wait time.Duratio
 		if err != nil {
 			return err
 		}
-		if sent.Warning != "" { // a webhook's message, which is stored without urgency
-			out := map[string]any{"to": m.To, "id": sent.Message, "reachable": false, "warning": sent.Warning}
-			return exitWith(cli.ExitUnreachable, q.PrintResult(nil, out, "sent to %s, but not as urgent", cli.Escape(m.To)))
-		}
 		warnIfNotificationsOff(ctx, q, c)
+		if sent.Unreachable || sent.Message == 0 {
+			return printWithoutReport(q, m.To, sent, wait)
+		}
 		follower := reportFollower{q, c, parley.GetReport{Conversation: m.To, ID: sent.Message, By: user}}
 		var report *parley.Report
 		if wait > 0 { // --timeout is for each request, not for the waiting
@@ -56,11 +55,28 @@ func sendUrgent(q *cli.ClientCmd, cmd *cobra.Command, m draft, wait time.Duratio
 		switch {
 		case wait > 0 && report.State != parley.UrgentConfirmed:
 			return exitWith(cli.ExitUnconfirmed, err)
-		case !report.Reachable:
+		case !report.Reachable && (report.Alerts == 0 || report.State == parley.UrgentOpen): // a flapping alert pages later
 			return exitWith(cli.ExitUnreachable, err)
 		}
 		return err
 	})
+}
+
+// printWithoutReport ends sendUrgent for a webhook's alert that reaches nobody, or has no message whose report
+// could be followed. The session has printed the warning that says why.
+func printWithoutReport(q *cli.ClientCmd, room string, sent parley.Result, wait time.Duration) error {
+	out := map[string]any{"to": room, "reachable": !sent.Unreachable, "warning": sent.Warning}
+	if sent.Message != 0 {
+		out["id"] = sent.Message
+	}
+	switch {
+	case sent.Unreachable:
+		return exitWith(cli.ExitUnreachable, q.PrintResult(nil, out, "sent to %s, but no device is notified", cli.Escape(room)))
+	case wait > 0:
+		return exitWith(cli.ExitUnconfirmed,
+			q.PrintResult(nil, out, "alert sent to %s, but without a message its confirmation cannot be awaited", cli.Escape(room)))
+	}
+	return q.PrintResult(nil, out, "alert sent to %s", cli.Escape(room))
 }
 
 // exitWith returns the error that sets an exit status, unless printing has failed with err.
@@ -153,6 +169,7 @@ type jsonReport struct {
 	Escalated   bool                           `json:"escalated"`
 	EscalatesAt time.Time                      `json:"escalates_at,omitzero"`
 	Text        string                         `json:"text"`
+	Alerts      int                            `json:"alerts,omitempty"` // only of a webhook
 }
 
 type jsonRecipient struct {
@@ -165,7 +182,7 @@ func newJSONReport(r *parley.Report) jsonReport {
 		To: r.Conversation, ID: r.Message.ID, From: r.Message.From, Body: r.Message.Body,
 		Outcome: r.Outcome, Confirmed: r.State == parley.UrgentConfirmed,
 		Reachable: r.Reachable, Recipients: []jsonRecipient{}, Counts: r.Counts,
-		Escalated: r.Escalated, EscalatesAt: r.EscalatesAt, Text: r.Text(time.Local),
+		Escalated: r.Escalated, EscalatesAt: r.EscalatesAt, Text: r.Text(time.Local), Alerts: r.Alerts,
 	}
 	for _, to := range r.Recipients {
 		out.Recipients = append(out.Recipients, jsonRecipient{to.User, to.Status})
@@ -230,7 +247,8 @@ everybody, and all its readers see who has confirmed it. If you have sent it you
 it is canceled instead. If you are only invited to its room, you join the room.
 
 Without an ID, it takes the newest open one. One that is meant for you comes first.
-'parley history --ids' shows the IDs.`,
+'parley history --ids' shows the IDs. Of a webhook, it takes all alerts that page you, or
+those of the given message. 'parley alerts confirm' lets you choose them.`,
 		Example: "  parley confirm '#ops' --user ann",
 		Args:    cobra.MatchAll(cli.MinArgs(cli.RoomArg+" or the user's name"), cli.MaxArgs(2)),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -240,9 +258,13 @@ Without an ID, it takes the newest open one. One that is meant for you comes fir
 			}
 			return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, s cli.Session) error {
 				query.By = user
-				verb, m, err := confirmUrgent(ctx, c, s, query)
-				out := map[string]any{"to": args[0], "id": m.ID, "state": verb}
-				return q.PrintResult(err, out, "%s %s", verb, describeUrgent(m))
+				report, err := findUrgent(ctx, c, query)
+				if err != nil {
+					return err
+				}
+				verb, err := confirmReport(ctx, s, report, user)
+				out := map[string]any{"to": args[0], "id": report.Message.ID, "state": verb}
+				return q.PrintResult(err, out, "%s %s", verb, describeUrgent(*report.Message))
 			})
 		},
 	}
@@ -250,28 +272,28 @@ Without an ID, it takes the newest open one. One that is meant for you comes fir
 	return cmd
 }
 
-// confirmUrgent confirms the urgent message that a query names, or cancels it if it is the user's own. It
-// returns which of the two it has done. Of a message whose report is forgotten, it returns only the ID.
-func confirmUrgent(ctx context.Context, svc parley.Service, s cli.Session, q parley.GetReport) (
-	done parley.UrgentState, m parley.Message, err error,
-) {
-	m.ID = q.ID
+// findUrgent returns the report of what a query names for a confirmation. Of a message whose report is
+// forgotten, it has only the ID.
+func findUrgent(ctx context.Context, svc parley.Service, q parley.GetReport) (*parley.Report, error) {
 	r, err := getReport(ctx, svc, q)
 	switch {
 	case err == nil && q.ID == 0 && r.State != parley.UrgentOpen:
-		return "", m, parley.Errorf(parley.CodeBadRequest, "no urgent message in %s waits for a confirmation; the last one: %v",
+		return nil, parley.Errorf(parley.CodeBadRequest, "no urgent message in %s waits for a confirmation; the last one: %v",
 			q.Conversation, r.Outcome).WithReason(parley.ReasonNoSuchUrgentMessage)
-	case err == nil:
-		m = *r.Message
-	case q.ID == 0 || parley.ReasonOf(err) != parley.ReasonNoSuchReport:
-		return "", m, err
+	case q.ID != 0 && parley.ReasonOf(err) == parley.ReasonNoSuchReport:
+		return &parley.Report{Conversation: q.Conversation, Message: &parley.Message{ID: q.ID}}, nil
 	}
-	done = parley.UrgentConfirmed
-	if name.Same(m.From, q.By) {
-		done = parley.UrgentCanceled
+	return r, err
+}
+
+// confirmReport confirms what a report is about, or cancels it if it is the user's own message. It returns
+// which of the two it has done.
+func confirmReport(ctx context.Context, s cli.Session, r *parley.Report, user string) (parley.UrgentState, error) {
+	_, err := s.Do(ctx, r.Confirmation(user))
+	if name.Same(r.Message.From, user) {
+		return parley.UrgentCanceled, err
 	}
-	_, err = s.Do(ctx, parley.Confirmation(q.By, q.Conversation, m.ID))
-	return done, m, err
+	return parley.UrgentConfirmed, err
 }
 
 // describeUrgent returns an urgent message as one line, or its ID if nothing else is known.
