@@ -14,20 +14,31 @@ const maxCountedUnread = 100
 // showUnreadRooms shows one line for each of the user's rooms that has unread messages. It reports
 // whether it could read all rooms.
 func (c *chat) showUnreadRooms(ctx context.Context, user string) bool {
+	rooms, err := listJoinedRooms(ctx, c, user)
+	for _, room := range rooms {
+		if room.Unread > 0 {
+			c.screen.note(describeUnread(room))
+		}
+	}
+	return err == nil
+}
+
+// listJoinedRooms returns the rooms of which a user is a member, the most recently active first.
+func listJoinedRooms(ctx context.Context, s parley.Service, user string) (rooms []parley.Conversation, err error) {
 	query := parley.Conversations{User: user}
 	for {
-		page, err := parley.Ask(ctx, c, query)
+		page, err := parley.Ask(ctx, s, query)
 		if err != nil {
-			return false
+			return nil, err
 		}
 		for _, conversation := range page.Conversations {
-			if name.IsRoom(conversation.Name) && conversation.Unread > 0 {
-				c.screen.note(describeUnread(conversation))
+			if name.IsRoom(conversation.Name) {
+				rooms = append(rooms, conversation)
 			}
 			query.Before = conversation.Active
 		}
 		if !page.More {
-			return true
+			return rooms, nil
 		}
 	}
 }

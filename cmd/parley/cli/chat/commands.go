@@ -13,7 +13,7 @@ import (
 func Commands(a *cli.App) []*cobra.Command {
 	return []*cobra.Command{
 		newChatCmd(a), newSendCmd(a), newListenCmd(a), newHistoryCmd(a), newSearchCmd(a), newEditCmd(a),
-		newFileCmd(a), newConfirmCmd(a), newReportCmd(a), newRoomCmd(a), newNotifyCmd(a),
+		newFileCmd(a), newConfirmCmd(a), newReportCmd(a), newAlertsCmd(a), newRoomCmd(a), newNotifyCmd(a),
 		newCreateCmd(a), newDeleteCmd(a), newListCmd(a), newPasswdCmd(a), newTokenCmd(a),
 	}
 }
