@@ -64,9 +64,9 @@ func TestOddRequestsAreReadable(t *testing.T) {
 			t.Errorf("%+v arrives as %+v, %v", c.sent, f.Request.Command, err)
 		}
 	}
-	search := Frame{Kind: KindGet, ID: 1, Query: parley.Search{Words: make([]string, 257)}}
+	search := Frame{Kind: KindGet, ID: 1, Query: parley.Search{Words: make([]string, parley.MaxAlerts+1)}}
 	if b, err := AppendFrame(nil, &search); !errors.Is(err, ErrTooLarge) || len(b) != 0 {
-		t.Errorf("a search for 257 words: %d bytes, %v", len(b), err)
+		t.Errorf("a search with too many words: %d bytes, %v", len(b), err)
 	}
 }
 
@@ -85,6 +85,10 @@ func TestLongestResultsFitIntoAFrame(t *testing.T) {
 			Name: name, Disabled: true, HasPassword: true, Tokens: 1000, Devices: 10, HasWorkingDevice: true, ResetExpires: now,
 			SSOLinked: true, SSOAddress: strings.Repeat("a", parley.MaxAddress),
 		}}, 256)},
+		"alerts": {Alerts: &parley.AlertList{Alerts: slices.Repeat([]parley.ListedAlert{{
+			Title: strings.Repeat("t", parley.MaxAlertTitle), Webhook: name, Since: now, ConfirmedBy: name, ConfirmedAt: now,
+			Selection: parley.AlertSelection(name),
+		}}, parley.MaxListedAlerts)}},
 		"tokens":    {Tokens: slices.Repeat([]parley.Token{{Label: name, Expires: now}}, 800)},
 		"webhooks":  {Tokens: slices.Repeat([]parley.Token{{Room: name, Label: name, Creator: name, Expires: now}}, 256)},
 		"elections": {Activity: &parley.Activity{Elections: make([]parley.Election, 100), Minutes: make([]uint32, 1440)}},
@@ -114,5 +118,19 @@ func TestAnswerToASendNeedsNoAllocation(t *testing.T) {
 	buf, r := make([]byte, 0, 64), parley.Result{Message: 42}
 	if n := testing.AllocsPerRun(100, func() { AppendResult(buf, 1, &r) }); n != 0 {
 		t.Errorf("%v allocations", n)
+	}
+}
+
+func TestLongestListOfAlertsIsAsLargeAsPromised(t *testing.T) {
+	post := parley.Post{Alerts: slices.Repeat([]parley.Alert{{
+		Fingerprint: 1 << 63, State: parley.AlertStateUrgent, StartsAt: parley.MaxAlertTime, EndsAt: parley.MaxAlertTime,
+		Title: strings.Repeat("t", parley.MaxAlertTitle), Mentions: strings.Repeat("m", parley.MaxAlertMentions),
+	}}, parley.MaxAlerts)}
+	b, err := AppendFrame(nil, &Frame{Kind: KindDo, ID: 1, Request: parley.Request{Command: post}})
+	if err == nil {
+		_, err = readOne(b, parley.MaxAlertsSize)
+	}
+	if err != nil {
+		t.Error(err)
 	}
 }

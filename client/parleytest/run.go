@@ -77,6 +77,7 @@ func Run(t *testing.T, newService func(t *testing.T) parley.Service) {
 			"RoomChange":          checkRoomChange,
 			"WatchOnCall":         checkWatchOnCall,
 			"NoReports":           checkNoReports,
+			"PagingProblems":      checkPagingProblems,
 			"Removed":             checkRemoved,
 		}
 		for name, check := range checks {

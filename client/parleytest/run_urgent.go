@@ -14,12 +14,17 @@ func checkWatchOnCall(s *suite) {
 	onCall := parley.SetRoom{Name: room, By: ann, Change: want.AsChange()}
 	s.want(parley.CodePermissionDenied, onCall)
 	s.ok(parley.SetRole{Room: room, By: bob, Role: parley.RoomMember})
+	live := s.watchEvents(ann)
 	s.ok(onCall)
+	live.wantsEvent(parley.Event{Kind: parley.EventSettings, Conversation: room, By: ann, Settings: want})
+	if m := live.next(); !m.Attributes.IsSystem() || !m.Attributes.Mentions(bob) {
+		s.Errorf("got %+v, want a notice of the cluster that mentions %s", m, bob)
+	}
+	live.wantsEvent(parley.Event{Kind: parley.EventUrgent, Conversation: room})
 	if got := s.get(parley.ShowRoom{Name: room, By: ann}).Room.Settings; got != want {
 		s.Errorf("the settings are %+v, want %+v", got, want)
 	}
 
-	live := s.watchEvents(ann)
 	s.ok(parley.SetRole{Room: room, By: bob, Role: parley.RoomNobody})
 	left := live.wantsEvent(roleEvent(room, bob, bob, parley.RoomMember, parley.RoomNobody))
 	for _, w := range []*watcher{live, s.resumeEvents(ann, left)} {
@@ -46,4 +51,23 @@ func checkNoReports(s *suite) {
 		s.Errorf("the urgent messages for %s: %+v", ann, r)
 	}
 	s.checkCode(s.get(parley.ListUrgent{User: s.name("nobody")}), parley.CodeNoSuchUser, "the urgent messages for nobody")
+}
+
+// checkPagingProblems: a command that keeps a room from paging returns a warning, and only members see the problem.
+func checkPagingProblems(s *suite) {
+	ann, _ := s.create("ann")
+	bob, _ := s.create("bob")
+	room := s.roomOf("room", ann)
+	list := parley.ListAlerts{Room: room, By: bob}
+	s.checkCode(s.get(list), parley.CodePermissionDenied, list)
+	s.ok(parley.SetRole{Room: room, By: bob, Role: parley.RoomMember})
+	if s.ok(parley.SetRoom{Name: room, By: ann, Change: parley.RoomChange{OnCall: &bob}}).Warning == "" {
+		s.Errorf("%s is put on call without a device, and without a warning", bob)
+	}
+	if got := s.get(list).Alerts; got == nil || got.OnCall != bob || len(got.Problems) != 1 {
+		s.Errorf("the list is %+v, want one problem with %s", got, bob)
+	}
+	if s.ok(parley.SetRole{Room: room, By: bob, Role: parley.RoomNobody}).Warning == "" {
+		s.Errorf("%s leaves while on call, without a warning", bob)
+	}
 }

@@ -110,7 +110,7 @@ func checkNeedsAdmin(s *suite) {
 		parley.SetDisabled{User: name, Disabled: true}, parley.SetDisabled{User: name},
 		parley.SetPolicy{}, parley.AddInvite{Uses: 1}, parley.RevokeInvite{ID: 1},
 		parley.SetAdministrator{User: name, Administrator: true}, parley.EnableBrowserPush{},
-		parley.AddReset{User: name, Lifetime: parley.DefaultResetLifetime},
+		parley.AddReset{User: name, Lifetime: parley.DefaultResetLifetime}, parley.AllowPushHost{Host: "ntfy.example.org"},
 	} {
 		s.want(parley.CodePermissionDenied, c)
 	}

@@ -189,6 +189,7 @@ var rpcRows = map[string]string{
 	"SetProfile": "SetProfile", "GetProfile": "GetProfile", "TestDevice": "TestDevice", "ConfirmByLink": "ConfirmByLink", "Search": "Search",
 	"CreateInvitation": "AddInvite", "ListInvitations": "Invites", "RevokeInvitation": "RevokeInvite", "ListAccounts": "Accounts",
 	"SetDisabled": "SetDisabled", "EnableBrowserPush": "EnableBrowserPush", "CreateResetLink": "AddReset", "ResetPassword": "ResetPassword",
+	"ListAlerts": "ListAlerts", "ConfirmAlerts": "ConfirmAlerts", "AdoptWebhook": "AdoptWebhook", "AllowPushHost": "AllowPushHost",
 	"BeginSSOLogin": "SSOOff", "FinishSSOLogin": "SSOOff", "SSOLogin": "SSOOff", "LinkSSOIdentity": "SSOOff",
 }
 
@@ -215,7 +216,7 @@ func (s *stage) dial() *grpc.ClientConn {
 }
 
 // call makes a call of parley.v1 about ann.
-func call(ctx context.Context, c parleyv1.ChatServiceClient, method string) (err error) {
+func (s *stage) call(ctx context.Context, c parleyv1.ChatServiceClient, method string) (err error) {
 	switch method {
 	case "CreateUser":
 		_, err = c.CreateUser(ctx, &parleyv1.CreateUserRequest{Name: "new", Password: "a new password"})
@@ -285,6 +286,20 @@ func call(ctx context.Context, c parleyv1.ChatServiceClient, method string) (err
 		_, err = c.PreviewReport(ctx, &parleyv1.PreviewReportRequest{Conversation: "#room", Body: "down"})
 	case "ListUrgent":
 		_, err = c.ListUrgent(ctx, &parleyv1.ListUrgentRequest{User: "ann"})
+	case "ListAlerts":
+		_, err = c.ListAlerts(ctx, &parleyv1.ListAlertsRequest{Room: "#room", By: "ann"})
+	case "ConfirmAlerts":
+		_, err = c.ConfirmAlerts(ctx, &parleyv1.ConfirmAlertsRequest{Room: "#room", Selection: string(s.selectAlerts())})
+		if strings.Contains(status.Convert(err).Message(), "nothing was confirmed") { // the caller has the right
+			err = nil
+		}
+	case "AdoptWebhook":
+		_, err = c.AdoptWebhook(ctx, &parleyv1.AdoptWebhookRequest{Room: "#room", TokenId: "0123456789abcdef"})
+		if strings.Contains(status.Convert(err).Message(), "no such webhook") { // as above
+			err = nil
+		}
+	case "AllowPushHost":
+		_, err = c.AllowPushHost(ctx, &parleyv1.AllowPushHostRequest{Host: "ntfy.example.org"})
 	case "GetPresence":
 		_, err = c.GetPresence(ctx, &parleyv1.GetPresenceRequest{Conversation: "#room", By: "ann"})
 	case "ListConversations":
@@ -353,7 +368,7 @@ func TestTypedTable(t *testing.T) {
 				want = "L"
 			}
 			got := "+"
-			switch err := call(s.authorize(column), parleyv1.NewChatServiceClient(s.dial()), method); status.Code(err) {
+			switch err := s.call(s.authorize(column), parleyv1.NewChatServiceClient(s.dial()), method); status.Code(err) {
 			case codes.OK:
 			case codes.Unauthenticated:
 				got = "L"

@@ -35,7 +35,7 @@ func (c *answersAll) Get(_ context.Context, q parley.Query) (parley.Result, erro
 var notReaders = []string{
 	"Users.Pattern", "Users.After", "Accounts.Pattern", "Accounts.After", "Rooms.Pattern", "Rooms.After",
 	"Tokens.Room", "ShowRoom.Name", "History.Of", "Search.From", "Search.In", "MaySend.To", "TestDevice.ID",
-	"Presence.Conversation", "GetReport.Conversation", "PreviewReport.Conversation", "PreviewReport.Body",
+	"Presence.Conversation", "GetReport.Conversation", "PreviewReport.Conversation", "PreviewReport.Body", "ListAlerts.Room",
 }
 
 func TestClaimedNameDoesNotSurviveLoginAsSomebodyElse(t *testing.T) {

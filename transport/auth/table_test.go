@@ -49,6 +49,7 @@ LinkSSOIdentity  L   +   +   P   P   P   P   P   +
 StoreSSOIdentity  P   P   P   P   P   P   P   P   P
 AddReset          P   P   P   P   P   P   P   P   +
 EnableBrowserPush P   P   P   P   P   P   P   P   +
+AllowPushHost     P   P   P   P   P   P   P   P   +
 SetAdministrator  P   P   P   P   P   P   P   P   +
 AddInvite         P   P   P   P   P   P   P   P   +
 RevokeInvite      P   P   P   P   P   P   P   P   18
@@ -73,6 +74,10 @@ SetRole           L   +   +   P   P   +   L   L   +
 Rooms             L   +   +   P   +   +   L   L   +
 ShowRoom          L   +   +   P   +   +   L   L   +
 History           L   +   P   P   +   +   L   L   P
+ListAlerts        L   +   P   P   +   +   L   L   P
+Post              L   P   P   P   P   P   P   P   P
+ConfirmAlerts     L   +   P   P   P   +   L   L   P
+AdoptWebhook      L   +   P   P   P   +   L   L   P
 GetReport         L   +   +   +   +   +   L   L   P
 Search            L   +   P   P   +   +   L   L   P
 Presence          L   +   P   P   +   +   L   L   P
@@ -111,6 +116,7 @@ LinkSSOIdentity  +   +   +
 StoreSSOIdentity  P   P   P
 AddReset          P   P   +
 EnableBrowserPush P   P   +
+AllowPushHost     P   P   +
 SetAdministrator  P   P   14
 AddInvite         P   P   +
 RevokeInvite      P   P   18
@@ -135,6 +141,10 @@ SetRole           +   +   +
 Rooms             +   +   +
 ShowRoom          +   +   +
 History           +   P   P
+ListAlerts        +   P   P
+Post              P   P   P
+ConfirmAlerts     P   P   P
+AdoptWebhook      P   P   P
 GetReport         +   +   P
 Search            +   P   P
 Presence          +   P   P
@@ -172,6 +182,7 @@ LinkSSOIdentity  +   +   +   P   P   P   P   P   +
 StoreSSOIdentity  P   P   P   P   P   P   P   P   P
 AddReset          P   P   P   P   P   P   P   P   +
 EnableBrowserPush P   P   P   P   P   P   P   P   +
+AllowPushHost     P   P   P   P   P   P   P   P   +
 SetAdministrator  P   P   P   P   P   P   P   P   +
 AddInvite         P   P   P   P   P   P   P   P   +
 RevokeInvite      P   P   P   P   P   P   P   P   18
@@ -196,6 +207,10 @@ SetRole           L   +   +   P   P   +   L   L   +
 Rooms             +   +   +   P   +   +   L   L   +
 ShowRoom          +   +   +   P   +   +   L   L   +
 History           L   +   P   P   +   +   L   L   P
+ListAlerts        L   +   P   P   +   +   L   L   P
+Post              P   P   P   P   P   P   P   P   P
+ConfirmAlerts     P   +   P   P   P   +   L   L   P
+AdoptWebhook      P   +   P   P   P   +   L   L   P
 GetReport         L   +   +   +   +   +   L   L   P
 Search            L   +   P   P   +   +   L   L   P
 Presence          L   +   P   P   +   +   L   L   P
@@ -233,6 +248,7 @@ LinkSSOIdentity  +   +   +   P   P   P   P   P   P   +
 StoreSSOIdentity  P   P   P   P   P   P   P   P   P   P
 AddReset          P   P   P   P   P   P   P   P   P   +
 EnableBrowserPush P   P   P   P   P   P   P   P   P   +
+AllowPushHost     P   P   P   P   P   P   P   P   P   +
 SetAdministrator  P   P   P   P   P   P   P   P   P   +
 AddInvite         P   P   P   P   P   P   P   P   P   +
 RevokeInvite      P   P   P   P   P   P   P   P   P   18
@@ -257,6 +273,10 @@ SetRole           L   L   +   P   P   L   L   L   P   +
 Rooms             +   L   +   P   L   L   L   L   P   +
 ShowRoom          +   L   +   P   L   L   L   L   P   +
 History           L   L   P   P   L   L   L   L   P   P
+ListAlerts        L   L   P   P   L   L   L   L   P   P
+Post              P   P   P   P   P   P   P   P   +   P
+ConfirmAlerts     P   L   P   P   P   L   L   L   P   P
+AdoptWebhook      P   L   P   P   P   L   L   L   P   P
 GetReport         L   L   +   L   L   L   L   L   +   P
 Search            L   L   P   P   L   L   L   L   P   P
 Presence          L   L   P   P   L   L   L   L   P   P
@@ -294,6 +314,7 @@ LinkSSOIdentity  +   +   +
 StoreSSOIdentity  P   P   P
 AddReset          P   P   +
 EnableBrowserPush P   P   +
+AllowPushHost     P   P   +
 SetAdministrator  P   P   14
 AddInvite         P   P   +
 RevokeInvite      P   P   18
@@ -318,6 +339,10 @@ SetRole           L   +   +
 Rooms             +   +   +
 ShowRoom          +   +   +
 History           L   P   P
+ListAlerts        L   P   P
+Post              P   P   P
+ConfirmAlerts     P   P   P
+AdoptWebhook      P   P   P
 GetReport         L   +   P
 Search            L   P   P
 Presence          L   P   P
@@ -356,6 +381,7 @@ LinkSSOIdentity  +   P   P   P   P   P   P   P
 StoreSSOIdentity  P   P   P   P   P   P   P   P
 AddReset          +   +   +   P   P   P   P   P
 EnableBrowserPush +   +   +   P   P   P   P   P
+AllowPushHost     +   +   +   P   P   P   P   P
 SetAdministrator  P   P   P   P   P   P   P   P
 AddInvite         +   +   +   P   P   P   P   P
 RevokeInvite      18  18  18  P   P   P   P   P
@@ -380,6 +406,10 @@ SetRole           +   +   +   P   P   P   +   +
 Rooms             +   +   +   P   +   P   +   +
 ShowRoom          +   +   +   P   +   P   +   +
 History           P   P   P   P   P   P   P   P
+ListAlerts        P   P   P   P   P   P   P   P
+Post              P   P   P   P   P   P   P   P
+ConfirmAlerts     P   P   P   P   P   P   P   P
+AdoptWebhook      P   P   P   P   P   P   P   P
 GetReport         +   +   +   +   +   P   +   +
 Search            P   P   P   P   P   P   P   P
 Presence          P   P   P   P   P   P   P   P
@@ -557,12 +587,15 @@ func (s *stage) try(svc parley.Service, row string) parley.Code {
 		}
 		return parley.CodeOf(err)
 	}
+	if parley.ReasonOf(err) == parley.ReasonUrgentMessageEnded { // the caller may confirm, but no alert pages
+		return parley.CodeOK
+	}
 	if err != nil {
 		s.t.Fatalf("%s: %v", row, err)
 	}
 	switch r.Reason {
 	case parley.ReasonNoSuchDevice, parley.ReasonBadConfirmLink, parley.ReasonBadResetLink, parley.ReasonNoSuchReport,
-		parley.ReasonBadSSOProof:
+		parley.ReasonBadSSOProof, parley.ReasonNoSuchWebhook:
 		return parley.CodeOK // the caller may ask, but there is none
 	}
 	return r.Code
@@ -609,6 +642,14 @@ func (s *stage) command(svc parley.Service, row string) parley.Command {
 		return parley.SetAdministrator{User: s.about, Administrator: true}
 	case "EnableBrowserPush":
 		return parley.EnableBrowserPush{}
+	case "AllowPushHost":
+		return parley.AllowPushHost{Host: "ntfy.example.org"}
+	case "AdoptWebhook":
+		return parley.AdoptWebhook{Room: "#room", ID: 7}
+	case "Post":
+		return parley.Post{Message: parley.Send{To: "#room", Body: "down"}, Alerts: []parley.Alert{parley.KeylessAlert("", "down")}}
+	case "ConfirmAlerts":
+		return parley.ConfirmAlerts{Room: "#room", Selection: s.selectAlerts()}
 	case "AddReset":
 		return parley.AddReset{User: s.about, Hash: hash, Lifetime: time.Hour}
 	case "ResetPassword":
@@ -644,6 +685,15 @@ func (s *stage) command(svc parley.Service, row string) parley.Command {
 		return parley.Refuse{Code: parley.CodeNoSuchUser}
 	}
 	return nil
+}
+
+// selectAlerts returns the selection of all alerts in #room.
+func (s *stage) selectAlerts() parley.AlertSelection {
+	r, err := parley.Ask(s.ctx, s.fake, s.query("ListAlerts"))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return r.Alerts.Selection
 }
 
 func (s *stage) query(row string) parley.Query {
@@ -684,6 +734,8 @@ func (s *stage) query(row string) parley.Query {
 		return parley.GetReport{Conversation: "#room", ID: 1, By: s.about}
 	case "PreviewReport":
 		return parley.PreviewReport{Conversation: "#room", Body: "down", By: s.about}
+	case "ListAlerts":
+		return parley.ListAlerts{Room: "#room", By: s.about}
 	case "ListUrgent":
 		return parley.ListUrgent{User: s.about}
 	case "History":

@@ -426,6 +426,7 @@ type script struct {
 	cluster parley.Service                // for api steps; nil before the first
 	watches map[string]context.CancelFunc // cancel the watches of api steps, by user
 	virtual *virtual                      // nil: the time is real
+	webhook parley.Secret                 // of the step "alerts"
 }
 
 func newScript(t *testing.T) *script {

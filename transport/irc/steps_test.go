@@ -107,6 +107,7 @@ func (s *script) steps(lines ...string) {
 //	creates ROOM N      so many rooms, whose names begin with ROOM
 //	says ROOM TEXT…
 //	pages TO TEXT…      an urgent message; the user, who has a password, and a room are created, too
+//	alerts ROOM S T…    the alerts with these titles have the status S, at a webhook of such a user
 //	counts ROOM N       the messages 1 to N, all at once
 //	removes ROOM USER
 //	invites ROOM USER
@@ -154,6 +155,8 @@ func (s *script) apiStep(words []string) {
 		start(parley.Send{From: user, To: args[0], Body: strings.Join(args[1:], " ")})
 	case "pages":
 		s.page(user, args[0], strings.Join(args[1:], " "))
+	case "alerts":
+		s.alert(user, args[0], args[1], args[2:])
 	case "counts":
 		for i := range s.number(args[1]) {
 			start(parley.Send{From: user, To: args[0], Body: fmt.Sprint(i + 1)})
@@ -182,20 +185,47 @@ func (s *script) apiStep(words []string) {
 
 // page sends an urgent message as a user with a password. It creates the user, and the room if to is one.
 func (s *script) page(user, to, text string) {
-	who := parley.Credentials{User: user, Password: "a long password"}
-	created, err := parley.NewSession(s.cluster).Do(s.t.Context(), parley.CreateUser{Name: user, Password: who.Password})
-	if err = cmp.Or(err, created.Err()); err != nil && created.Code != parley.CodeNameTaken {
-		s.fatalf("%v", err)
+	s.doAs(s.prepareToPage(user, to), parley.Send{To: to, Body: text, Attributes: "urgent=true\n"})
+}
+
+// alert makes a user's webhook post that some alerts are "firing" or "resolved".
+func (s *script) alert(user, room, status string, titles []string) {
+	if s.webhook == "" {
+		token := parley.Token{Scope: parley.ScopeSend, Room: room, Urgent: true}
+		s.webhook = token.Issue(user)
+		s.doAs(s.prepareToPage(user, room), parley.AddToken{User: user, Token: token})
 	}
+	attributes := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindNotice, parley.AttrAlert: status})
+	post := parley.Post{Message: parley.Send{To: room, Attributes: attributes}}
+	state := parley.AlertStateResolved
+	if status == parley.AlertFiring {
+		state, post.Message.Body = parley.AlertStateUrgent, strings.Join(titles, " ")
+	}
+	for _, title := range titles {
+		post.Alerts = append(post.Alerts, parley.Alert{Fingerprint: parley.Fingerprint(title), State: state, Title: title})
+	}
+	s.doAs(parley.Credentials{Token: s.webhook}, post)
+}
+
+// prepareToPage creates a user with a password, and the room that it pages, unless they exist.
+func (s *script) prepareToPage(user, to string) parley.Credentials {
+	who := parley.Credentials{User: user, Password: "a long password"}
+	s.doAs(parley.Credentials{}, parley.CreateUser{Name: user, Password: who.Password})
+	if strings.HasPrefix(to, "#") {
+		s.doAs(who, parley.CreateRoom{Name: to})
+	}
+	return who
+}
+
+// doAs runs a command with a login of its own. A name that is taken is not an error.
+func (s *script) doAs(who parley.Credentials, cmd parley.Command) {
 	c, err := framed.New(framed.Config{Servers: s.nodes.Ports["n1"][:1], Credentials: framed.Static(who)})
 	if err != nil {
 		s.fatalf("%v", err)
 	}
 	defer c.Close()
-	session := c.Session()
-	_, _ = session.Do(s.t.Context(), parley.CreateRoom{Name: to}) // refused if it exists, or is a user
-	r, err := session.Do(s.t.Context(), parley.Send{To: to, Body: text, Attributes: "urgent=true\n"})
-	if err = cmp.Or(err, r.Err()); err != nil {
+	r, err := c.Session().Do(s.t.Context(), cmd)
+	if err = cmp.Or(err, r.Err()); err != nil && r.Code != parley.CodeNameTaken {
 		s.fatalf("%v", err)
 	}
 }

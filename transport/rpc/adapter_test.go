@@ -111,6 +111,9 @@ func callFor(r parley.Request) (method string, in, out proto.Message) {
 
 // result converts a gRPC response to a Result.
 func result(out proto.Message) (r parley.Result) {
+	if warned, ok := out.(interface{ GetWarning() string }); ok {
+		r.Warning = warned.GetWarning()
+	}
 	switch out := out.(type) {
 	case *parleyv1.CreateUserResponse:
 		r.Incarnation = parley.Incarnation(out.GetIncarnation())
@@ -171,6 +174,10 @@ func (a *adapter) Get(ctx context.Context, q parley.Query) (result parley.Result
 		result.Profile = &parley.Profile{Items: out.GetItems()}
 	case parley.GetReport:
 		_, err = a.stub.GetReport(ctx, &parleyv1.GetReportRequest{Conversation: q.Conversation, MessageId: fromMessageID(q.ID), By: q.By})
+	case parley.ListAlerts:
+		var out *parleyv1.ListAlertsResponse
+		out, err = a.stub.ListAlerts(ctx, &parleyv1.ListAlertsRequest{Room: q.Room, By: q.By})
+		result.Alerts = &parley.AlertList{OnCall: out.GetOnCall(), Problems: out.GetProblems()}
 	case parley.ListUrgent:
 		var out *parleyv1.ListUrgentResponse
 		out, err = a.stub.ListUrgent(ctx, &parleyv1.ListUrgentRequest{User: q.User})

@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
@@ -111,4 +112,53 @@ func TestChatRaisesAnAlarmUntilConfirmed(t *testing.T) {
 	for got := ""; got != long; {
 		got = wait.For(t, "its whole text after a login", shown)
 	}
+}
+
+func TestChatConfirmsOnlyTheAlertsThatItHasShown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := parleytest.NewFake()
+		defer f.Close()
+		do := func(s cli.Session, cmd parley.Command) {
+			if _, err := s.Do(t.Context(), cmd); err != nil {
+				t.Fatal(err)
+			}
+		}
+		ann := logIn(t, f, "ann")
+		token := parley.Token{Hash: parley.Hash{1}, Scope: parley.ScopeSend, Room: "#ops", Urgent: true}
+		do(ann, parley.CreateRoom{Name: "#ops", By: "ann"})
+		do(ann, parley.AddToken{User: "ann", Token: token})
+		room, _ := f.Account("#ops")
+		webhook := cli.NewSession(loggedIn{f, &parley.Actor{
+			User: "#ops", Incarnation: room.Incarnation, Credential: uint64(token.Hash.ID()), ByToken: true,
+		}})
+		c := newTestChat(t, f, strings.NewReader(""), io.Discard)
+		shown := make(chan string, 100)
+		c.screen, c.progress, c.interactive = &alarmScreen{screen: c.screen, shown: shown}, make(chan struct{}), true
+		if err := c.connect(t.Context(), "ann", ""); err != nil {
+			t.Fatal(err)
+		}
+		defer c.disconnect()
+		c.session = ann
+		fire := func(titles ...string) {
+			for _, title := range titles {
+				do(webhook, parley.Send{To: "#ops", Body: title, Attributes: "kind=notice\nurgent=true\n"})
+				time.Sleep(2 * alarmInterval)
+			}
+		}
+		wantAlarm := func(text string) {
+			t.Helper()
+			if got := <-shown; !strings.Contains(got, "(urgent) "+text+" -- ") || len(shown) > 0 {
+				t.Fatalf("got %s and %d more, want one alarm for %q", got, len(shown), text)
+			}
+		}
+
+		fire("db-1", "db-2", "db-3")
+		wantAlarm("db-1")
+		if answer, err := c.confirm(t.Context(), ""); err != nil || !strings.HasSuffix(answer, "db-1") {
+			t.Fatalf("answer %q, error %v", answer, err)
+		}
+		wantAlarm("db-3, and 1 more")
+		fire("db-4", "db-5")
+		wantAlarm("db-5, and 3 more")
+	})
 }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -63,6 +64,14 @@ func scriptCmds() map[string]func(ts *testscript.TestScript, neg bool, args []st
 			if strconv.Itoa(got) != args[0] {
 				ts.Fatalf("exit status %d, want %s", got, args[0])
 			}
+		},
+		// capture NAME REGEXP sets a variable to the first group of a match in the last output.
+		"capture": func(ts *testscript.TestScript, _ bool, args []string) {
+			match := regexp.MustCompile(args[1]).FindStringSubmatch(ts.ReadFile("stdout"))
+			if match == nil {
+				ts.Fatalf("no match for %s", args[1])
+			}
+			ts.Setenv(args[0], match[1])
 		},
 		// settled waits until one member leads and all others follow: other scripts
 		// keep the cluster busy.
