@@ -92,7 +92,7 @@ func (st *state) revokeWebhooks(tokens []token) {
 // registers the name of a deleted user does not inherit that user's webhooks.
 func (st *state) isCreatedBy(t *token, user string) bool {
 	box := st.directory.get(user)
-	return t.creator == user && (box == nil || t.member.since > uint64(box.incarnation))
+	return t.creator == user && (box == nil || t.member.since >= uint64(box.incarnation))
 }
 
 // syncWebhooksWithRole gives a member's webhooks in a room the role that the member has now.
