@@ -39,7 +39,7 @@ func authorize(st *state, o *op) reply {
 		if o.as.kind == asUser {
 			return reply{}
 		}
-		return refusedConfirmNeedsLogin
+		return refusedNeedsOwnLogin
 	case parley.AccessRoot:
 		if o.as.kind == asRoot {
 			return reply{}

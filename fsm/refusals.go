@@ -326,6 +326,8 @@ var (
 		"a message of this kind cannot be urgent")
 	refusedTooManyUrgentMessages = defineRefusal(129, parley.CodeMailboxFull, parley.ReasonTooManyUrgentMessages,
 		"limit of {value} open urgent messages for each person reached: cancel one, or wait until one ends")
+	refusedNeedsOwnLogin = defineRefusal(142, parley.CodePermissionDenied, parley.ReasonUrgentNeedsLogin,
+		"this needs a user's login with a password or a full token: set a password with 'parley passwd'")
 	refusedConfirmNeedsLogin = defineRefusal(130, parley.CodePermissionDenied, parley.ReasonUrgentNeedsLogin,
 		"a confirmation needs a login with a password or a full token: set a password with 'parley passwd'")
 	refusedNoSuchUrgentMessage = defineRefusal(131, parley.CodeBadRequest, parley.ReasonNoSuchUrgentMessage,
