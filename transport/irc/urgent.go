@@ -35,6 +35,10 @@ func (c *conn) confirm(to string) line {
 	c.mail.alarm.raised.Rearm(report)
 	c.mail.checkUrgent()
 	switch {
+	case parley.ReasonOf(err) == parley.ReasonUrgentMessageEnded:
+		return c.numeric("NOTICE", "Nothing was confirmed, because it has just ended, or somebody else was faster.")
+	case parley.ReasonOf(err) == parley.ReasonAlertsPageAgain:
+		return c.numeric("NOTICE", "Nothing was confirmed, because newer alerts page now. Say "+confirmWord+" again to take those.")
 	case err != nil || r.Code != parley.CodeOK:
 		return c.sendRefusal("PRIVMSG", to, r, err)
 	case fold(m.From) == c.key:
