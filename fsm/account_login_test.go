@@ -70,6 +70,10 @@ func (s *script) account(w []string) parley.Command {
 		return parley.SetAdministrator{User: w[1], Administrator: w[0] == "promote"}
 	case "browserpush":
 		return parley.EnableBrowserPush{}
+	case "allowhost": // argument: HOST
+		return parley.AllowPushHost{Host: w[1]}
+	case "adopt": // arguments: #ROOM HASH
+		return parley.AdoptWebhook{Room: w[1], ID: hash(w[2]).ID()}
 	case "resetlink": // arguments: USER HASH LIFETIME
 		return parley.AddReset{User: w[1], Hash: hash(w[2]), Lifetime: duration(w[3])}
 	case "beginreset": // arguments: USER HASH

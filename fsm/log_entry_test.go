@@ -79,6 +79,8 @@ func everyOp() *Batch {
 		{As: admin, Command: parley.AddInvite{Hash: hash, Uses: 2, Lifetime: time.Hour}},
 		{As: admin, Command: parley.SetAdministrator{User: "Ann", Administrator: true}},
 		{As: admin, Command: parley.EnableBrowserPush{}},
+		{As: admin, Command: parley.AllowPushHost{Host: "ntfy.example.org"}},
+		{Command: parley.AdoptWebhook{Room: "#ops", ID: 7}},
 		{As: admin, Command: parley.AddReset{User: "Bob", Hash: hash, Lifetime: time.Hour}},
 		{Command: parley.BeginReset{User: "Bob", Hash: hash}},
 		{Command: parley.FinishReset{User: "Bob", Hash: hash, Verifier: "verifier"}},

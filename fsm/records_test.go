@@ -241,6 +241,7 @@ var recordExamples = []recordExample{
 	// This covers all of checkpoint.Meta. Open itself checks the format version.
 	exampleOf(checkpoint.Meta, "", func(st *state, m *metadata) {
 		m.policy.Auth, m.policy.Registration = parley.AuthRequired, parley.RegistrationInvite
+		m.policy.PushText = parley.PushTextOff
 		// Open compares these with the records, so the other examples fail if one is lost.
 		m.mailboxes = st.mailboxes
 		m.sessions, m.nodes, m.messages, m.textBytes, m.accounts, m.invites = 0, 0, 0, 0, 0, 0

@@ -45,7 +45,7 @@ func gateways() map[string][]string {
 		"transport/classic": {"api/parley", "transport", "wire", "internal/evict", "internal/fair", "internal/pause"},
 		"transport/framed":  {"api/parley", "transport", "wire", "wire/mux"},
 		"transport/rpc":     {"api/parley", "transport", "api/helloworld", "api/parley/v1", "internal/evict", "internal/fair", "internal/pause", "internal/strutil", "internal/transcript"},
-		"transport/irc":     {"api/parley", "internal/name", "transport", "wire", "internal/fair", "internal/markup", "internal/pause", "internal/strutil"},
+		"transport/irc":     {"api/parley", "internal/name", "transport", "wire", "internal/alarm", "internal/fair", "internal/markup", "internal/pause", "internal/strutil"},
 		"transport/web":     {"api/parley", "internal/name", "transport", "transport/rpc", "api/parley/v1", "internal/fair", "internal/markup", "internal/progress", "internal/strutil", "web"},
 	}
 }
@@ -204,6 +204,7 @@ func foldsText() map[string]string {
 		"transport/web/internal/post/fields.go": "names of JSON fields",
 		"transport/web/internal/post/paging.go": "priorities and severities",
 		"transport/web/guard.go":                "domain names",
+		"fsm/account_administrator.go":          "domain names",
 		"cmd/parley/server/admin_sso.go":        "domain names",
 		"transport/auth/password.go":            "passwords",
 		"examples/bot/main.go":                  "its own name, because a copy of it cannot import package name",

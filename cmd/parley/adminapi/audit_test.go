@@ -24,7 +24,7 @@ func TestNoSecretIsLogged(t *testing.T) {
 			text := "<" + field.Name + ">"
 			value.SetString(text)
 			logged := strings.Contains(AuditValue(request.Interface()).String(), text)
-			if want := slices.Contains(public, field.Name) || action == SetPolicy.Name; logged != want {
+			if want := slices.Contains(public, field.Name) || requestType == reflect.TypeFor[PolicySetting](); logged != want {
 				t.Errorf(`%s: %s is logged: %v, want %v; either tag it log:"secret" or list it as public`, action, field.Name, logged, want)
 			}
 		}
