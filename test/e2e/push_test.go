@@ -104,7 +104,7 @@ func TestPushUrgentWaits(t *testing.T) {
 	ended := make(chan string, 1)
 	go func() { ended <- run("ann", 0, "send", "#ops", "db-1 is down", "--urgent", "--wait", "5m") }()
 	first := p.awaitNotifications(1)[0]
-	if first.Title != "Urgent: ann in #ops" || first.Renotify || strings.Contains(first.Body, "db-1") {
+	if first.Title != "Urgent: ann in #ops" || first.Renotify || !strings.Contains(first.Body, "db-1") {
 		t.Errorf("the first notification: %+v", first)
 	}
 	if *harness.Long {
