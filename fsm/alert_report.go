@@ -95,7 +95,8 @@ func (st *state) listedAlert(a *alert) parley.ListedAlert {
 }
 
 func (st *state) outcomeOf(a *alert) parley.Outcome {
-	switch c := a.Confirmation; {
+	c := a.Confirmation
+	switch {
 	case a.Paging:
 		return parley.Outcome{State: parley.UrgentOpen}
 	case a.isConfirmed() && (a.Firing || a.Keyless):

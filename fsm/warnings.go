@@ -25,7 +25,7 @@ var warningTexts = map[warning]string{
 	warningMentionAllNeedsModerator: "Could not page: only moderators may page everybody in this room, and this message names nobody.",
 	warningUnreachable:              "Nobody can be reached: no recipient of this alert has a working device (parley notify add).",
 	warningNotStored:                "The alerts are recorded, but their message is not stored, because a quota is used up or a disk is nearly full.",
-	warningOnCallGone:               "This user was on call, so a room now has nobody on call. Choose somebody with 'parley room set ROOM --on-call NAME'.",
+	warningOnCallGone:               "A room has lost its member on call, and has been told. A moderator chooses another with 'parley room set ROOM --on-call NAME'.",
 	warningOnCallWithoutDevice:      "A member who is on call has no working device, and cannot be paged. They can add one with 'parley notify add'.",
 	warningWebhookCannotPage:        "A webhook that was made to page cannot do so now. 'parley alerts ROOM' says which one, and why.",
 	warningWebhookRevoked:           "A webhook that could page was revoked, so its alerts no longer arrive. Its sender needs a new one.",
