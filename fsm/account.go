@@ -72,10 +72,13 @@ func (st *state) needsInvite(as actor) bool {
 
 // admitUser returns a refusal if the user cannot be created. It changes nothing.
 func (st *state) admitUser(c *storeUserCmd, as actor) reply {
-	if rep := st.admitName(c.Name, as); rep.refused() {
-		return rep
-	}
 	invitation, invited := st.findInvite(c.Invite)
+	// A closed cluster refuses an uninvited client below, whatever the name, and so does not reveal who exists.
+	if !isClosed(st.policy) || invited || as.kind == asRoot {
+		if rep := st.admitName(c.Name, as); rep.refused() {
+			return rep
+		}
+	}
 	switch {
 	case c.Verifier == "" && st.policy.Auth == parley.AuthRequired:
 		return refusedPasswordNeeded
@@ -122,6 +125,9 @@ func (c *deleteUserCmd) apply(st *state, from origin) reply {
 	box := st.directory.get(c.Name)
 	if box == nil {
 		return reply{code: parley.CodeNoSuchUser}
+	}
+	if from.as.kind != asRoot && st.isLastAdministrator(c.Name) {
+		return refusedLastAdministrator
 	}
 	st.events = append(st.events, Event{Kind: EventDeleted, Key: c.Name, Incarnation: box.incarnation})
 	if from.as.kind == asRoot {
@@ -175,6 +181,11 @@ func (c *setDisabledCmd) apply(st *state, from origin) reply {
 	}
 	if l.administrator && from.as.kind != asRoot {
 		return refusedTargetIsAdministrator
+	}
+	if from.as.kind == asRoot {
+		l.disabledByRoot = c.Disabled
+	} else if l.disabledByRoot && !c.Disabled {
+		return refusedDisabledByRoot
 	}
 	if c.Disabled {
 		st.dropReset(c.User)

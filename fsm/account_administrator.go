@@ -32,6 +32,16 @@ func (c *setAdministratorCmd) apply(st *state, _ origin) reply {
 	return reply{}
 }
 
+// isLastAdministrator reports whether a user is an administrator, and no other one is enabled.
+func (st *state) isLastAdministrator(user string) bool {
+	for other := range st.administrators { // map order is safe here: any match has the same outcome
+		if other != user && !st.disabled[other] {
+			return false
+		}
+	}
+	return st.administrators[user]
+}
+
 // makeLobbyOwner makes a new user an owner of the lobby, unless that has been deleted.
 func (st *state) makeLobbyOwner(user string, pos uint64) {
 	if st.rooms[parley.Lobby] == nil {

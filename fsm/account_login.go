@@ -32,6 +32,7 @@ type login struct {
 	passwordChanged uint64 // position of the command that set the current password
 	firstPassword   uint64 // position of the command that set the first password
 	disabled        bool   // an administrator has disabled the user with parley.SetDisabled
+	disabledByRoot  bool   // root has done that, so only root can undo it
 	administrator   bool   // root has given the user that role; only with a password
 	tokens          []token
 }
@@ -48,6 +49,7 @@ func (l *login) append(dst []byte) []byte {
 	dst = appendString(dst, l.verifier)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(l.passwordCreated))
 	dst = appendBool(dst, l.disabled)
+	dst = appendBool(dst, l.disabledByRoot)
 	dst = appendBool(dst, l.administrator)
 	dst = binary.AppendUvarint(dst, uint64(len(l.tokens)))
 	for i := range l.tokens {
@@ -84,6 +86,7 @@ func readLogin(payload string) (*login, bool) {
 		verifier:        r.string(maxVerifier),
 		passwordCreated: r.int64(),
 		disabled:        r.bool(),
+		disabledByRoot:  r.bool(),
 		administrator:   r.bool(),
 	}
 	for range r.uvarintAtMost(maxTokens) {
@@ -323,6 +326,7 @@ func fillAccount(a *parley.Account, payload string) error {
 	a.Changed = l.passwordChanged
 	a.Protected = parley.MessageID(l.firstPassword)
 	a.Disabled = l.disabled
+	a.DisabledByRoot = l.disabledByRoot
 	a.Administrator = l.administrator
 	for _, t := range l.tokens {
 		a.Tokens = append(a.Tokens, parley.Token{

@@ -86,6 +86,10 @@ var (
 		parley.NeedsRoot.Detail)
 	refusedTargetIsAdministrator = defineRefusal(92, parley.CodePermissionDenied, parley.ReasonTargetIsAdministrator,
 		"this user is an administrator: root on a node can use 'parley admin disable', 'enable' or 'passwd'")
+	refusedDisabledByRoot = defineRefusal(99, parley.CodePermissionDenied, parley.ReasonDisabledByRoot,
+		"root or the list of staff has disabled this user: only root on a node can undo that, with 'parley admin enable'")
+	refusedLastAdministrator = defineRefusal(100, parley.CodePermissionDenied, parley.ReasonLastAdministrator,
+		"the last administrator cannot delete their account: ask root on a node to run 'parley admin promote' for somebody else first")
 )
 
 // Users, invitations and reset links.
@@ -374,6 +378,8 @@ var (
 		"the password has control characters, or is not valid UTF-8")
 	_ = defineRefusal(153, parley.CodeUnauthenticated, parley.ReasonWrongCurrentPassword,
 		"the current password is wrong")
+	_ = defineRefusal(101, parley.CodePermissionDenied, parley.ReasonPasswordLoginRequired,
+		"this needs a login with the password")
 	_ = defineRefusal(154, parley.CodeTooManyUsers, parley.ReasonTooManyUsers,
 		"the limit of users is reached")
 	_ = defineRefusal(155, parley.CodeTooManyUsers, parley.ReasonTooManyUninvitedUsers,

@@ -264,6 +264,8 @@ type Account struct {
 	Disabled    bool      // by an administrator, with SetDisabled
 	Tokens      []Token   // with complete hashes
 
+	DisabledByRoot bool // only root can enable the user again
+
 	Administrator bool  // see SetAdministrator
 	Reset         Reset // the link that sets a new password; zero if there is none
 
@@ -323,8 +325,8 @@ type AdoptWebhook struct {
 	ID   TokenID
 }
 
-// SetDisabled disables a user, or enables it again. It needs an administrator or root, and only
-// root can disable or enable an administrator.
+// SetDisabled disables a user, or enables it again. It needs an administrator or root. Only root
+// can disable or enable an administrator, and enable a user whom root has disabled.
 //
 // Nobody can log in or act as a disabled user, even one without a password, and existing logins
 // end. Only the user's webhooks stay valid; see [Token.IsWebhook]. The user keeps its messages,

@@ -227,7 +227,10 @@ type CreateUser struct {
 // DeleteUser deletes a user and the messages in its mailbox. Watches of the mailbox
 // end.
 //
-// Result: [CodeOK], [CodeNoSuchUser].
+// To delete your own account, log in with the password, not with a token or a ticket. Only root can
+// delete the last enabled administrator.
+//
+// Result: [CodeOK], [CodeNoSuchUser], [CodePermissionDenied].
 type DeleteUser struct{ Name string }
 
 // Send appends a message to a mailbox.

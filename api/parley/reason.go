@@ -260,6 +260,10 @@ const (
 	ReasonRootRequired Reason = "ROOT_REQUIRED"
 	// The user is an administrator, whom only root can disable or enable, and who can get no reset link.
 	ReasonTargetIsAdministrator Reason = "TARGET_IS_ADMINISTRATOR"
+	// Root or a list of staff has disabled the user, so only root can enable them.
+	ReasonDisabledByRoot Reason = "DISABLED_BY_ROOT"
+	// The only enabled administrator cannot delete their own account.
+	ReasonLastAdministrator Reason = "LAST_ADMINISTRATOR"
 	// The reset link is malformed, used, expired or revoked.
 	ReasonBadResetLink Reason = "BAD_RESET_LINK"
 	// The request concerns another user's account or mailbox.

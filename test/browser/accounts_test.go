@@ -77,6 +77,13 @@ func testAccounts(t *testing.T, browser context.Context, c *local.Cluster) {
 		t.Errorf("the page says %q about a link that was used, %v", why, err)
 	}
 
+	// A used link still logs its user in, although a closed cluster does not say that the name is taken.
+	harness.MustAdmin(t, n, "admin", "policy", "auth", "required")
+	defer harness.MustAdmin(t, n, "admin", "policy", "auth", "open")
+	phone := open(t, browser, n.Client)
+	phone.Do(visible("#password"), follow)
+	phone.acceptInvitation("Ines", "correct horse")
+
 	// The tokens of browsers that never logged out must not use up the user's quota.
 	harness.MustAdmin(t, n, "admin", "policy", "tokens", "1")
 	defer harness.MustAdmin(t, n, "admin", "policy", "tokens", "32")

@@ -259,9 +259,9 @@ func (t *team) withGuest(ctx context.Context, who parley.Credentials, do func(pe
 	if err := t.anonymous.do(ctx, parley.CreateUser{Name: who.User, Password: who.Password, Invite: code}); err != nil {
 		return err
 	}
-	return t.withLogin(who, func(guest person) error {
-		return errors.Join(do(guest), guest.do(ctx, parley.DeleteUser{Name: who.User}))
-	})
+	// After a failover, the first client has logged in with a ticket, which cannot delete the user.
+	leave := func(guest person) error { return guest.do(ctx, parley.DeleteUser{Name: who.User}) }
+	return errors.Join(t.withLogin(who, do), t.withLogin(who, leave))
 }
 
 func (t *team) hostGuest(ctx context.Context, n int) error {

@@ -40,34 +40,69 @@ func (s *service) checkRole() error {
 	return err
 }
 
-// audited returns a done function that first writes the audit line for a command, in the format of the
-// admin socket's. Commands of root are left out, because that socket logs them.
+// audited returns a done function that first writes the audit line for a command, if it has one. Commands
+// of root are left out, because the admin socket logs them.
 func (s *service) audited(c parley.Command, done func(parley.Result, error)) func(parley.Result, error) {
-	what, args := describeForAudit(c)
-	if what == "" || s.root() {
+	if what, _ := describeForAudit(c); what == "" || s.root() {
 		return done
 	}
-	who := "holder of a link"
-	if !s.anonymous() {
+	who := "anonymous client"
+	switch {
+	case !s.anonymous():
 		who = "user " + s.actor.User
+	case usesLink(c):
+		who = "holder of a link"
 	}
 	return func(r parley.Result, err error) {
-		outcome := "ok"
-		switch {
-		case err != nil:
-			outcome = "unknown: " + err.Error()
-		case r.Code != parley.CodeOK:
-			outcome = r.Err().Error()
-		}
-		s.auth.cfg.Logger.With("who", who, "address", s.address, "what", what).With(args...).Info("audit", "result", outcome)
+		s.auth.audit(who, s.address, c, r, err)
 		done(r, err)
 	}
 }
+
+// audit logs a command and its outcome, in the format of the admin socket's audit lines.
+func (auth *Authorizer) audit(who, address string, c parley.Command, r parley.Result, err error) {
+	outcome, mayHaveEffect := "ok", true
+	switch {
+	case err != nil:
+		outcome, mayHaveEffect = "unknown: "+err.Error(), !parley.NotApplied(err)
+	case r.Code != parley.CodeOK:
+		outcome, mayHaveEffect = r.Err().Error(), false
+	}
+	what, args := describeForAudit(c)
+	if what == auditNewUser && !mayHaveEffect { // anybody can cause such refusals, and so could flood the log
+		return
+	}
+	auth.cfg.Logger.With("who", who, "address", address, "what", what).With(args...).Info("audit", "result", outcome)
+}
+
+// usesLink reports whether a command presents an invitation or a reset link.
+func usesLink(c parley.Command) bool {
+	switch c := c.(type) {
+	case parley.StoreUser:
+		return c.Invite != parley.Hash{}
+	case parley.FinishReset:
+		return true
+	}
+	return false
+}
+
+// auditNewUser is what the audit log calls each command that creates a user.
+const auditNewUser = "user-create"
 
 // describeForAudit returns the name and the arguments of a command, or "" if it is not logged.
 func describeForAudit(c parley.Command) (what string, args []any) {
 	user := func() string { return fmt.Sprintf("%.80s", c.Key()) }
 	switch c := c.(type) {
+	case parley.CreateUser:
+		return auditNewUser, []any{"user", user(), "invitation", "none"}
+	case parley.StoreUser:
+		invitation := "none"
+		if usesLink(c) {
+			invitation = c.Invite.ID().String()
+		}
+		return auditNewUser, []any{"user", user(), "invitation", invitation}
+	case parley.Vouch:
+		return auditNewUser, []any{"user", user(), "sub", c.Person.Subject, "email", c.Person.Address}
 	case parley.AddInvite:
 		return "invite-add", []any{"id", c.Key(), "uses", c.Uses, "lifetime", c.Lifetime.String()}
 	case parley.RevokeInvite:

@@ -73,7 +73,7 @@ type Config struct {
 	Forget time.Duration
 	// Sweep is how often idle watches are checked for a login that has ended. Default 1 s.
 	Sweep time.Duration
-	// Logger gets failed logins and the commands of administrators, but no secrets. Default: no logs.
+	// Logger gets failed logins, new users and the commands of administrators, but no secrets. Default: no logs.
 	Logger *slog.Logger
 	// Metrics registers the metrics. Default: no metrics.
 	Metrics prometheus.Registerer

@@ -173,6 +173,8 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 		}
 	case parley.CreateUser:
 		r.Command, refusal, err = s.createUser(parley.WithoutStale(ctx), c)
+	case parley.DeleteUser:
+		refusal, err = s.admitDeletion(c)
 	case parley.SetPassword:
 		r.Command, refusal, err = s.setPassword(parley.WithoutStale(ctx), c)
 	case parley.LinkSSOIdentity:
@@ -374,6 +376,21 @@ func (s *service) createUser(ctx context.Context, c parley.CreateUser) (parley.C
 	return hashed, parley.Result{}, err
 }
 
+// admitDeletion refuses to delete the caller's own account unless the login used the password. Otherwise the
+// thief of a token could destroy what no revocation brings back. The command cannot have NeedsPassword,
+// because anybody may delete a user without a password in an open cluster.
+func (s *service) admitDeletion(c parley.DeleteUser) (parley.Result, error) {
+	byPassword := !s.byToken() && !s.ticket
+	if byPassword || !s.isSelf(c.Name) {
+		return parley.Result{}, nil
+	}
+	if err := s.checkLogin(); err != nil {
+		return splitError(err)
+	}
+	return parley.Result{Code: parley.CodePermissionDenied, Reason: parley.ReasonPasswordLoginRequired,
+		Detail: "a token or a ticket cannot delete your account: log in again with your password, or ask root on a node"}, nil
+}
+
 // hashPassword returns the verifier for a new password. Hashing is expensive, so it takes a slot of
 // the login rate limiter, unless the caller is root.
 func (s *service) hashPassword(ctx context.Context, password parley.Secret) (string, error) {
@@ -405,6 +422,8 @@ func (s *service) setPassword(ctx context.Context, c parley.SetPassword) (parley
 	}
 	out := parley.StorePassword{User: c.User, Was: a.Changed}
 	switch {
+	case !s.root() && !s.isSelf(c.User) && s.auth.cluster.Policy().Auth == parley.AuthRequired:
+		return nil, parley.NeedsOwner, nil // the caller's login may have ended, so do not reveal whether the user exists
 	case a.Key == "":
 		return nil, parley.Result{Code: parley.CodeNoSuchUser, Detail: fmt.Sprintf("no user is named %.80q", c.User)}, nil
 	case s.root():

@@ -113,7 +113,7 @@ func (c *SSOLogins) LogIn(ctx context.Context, address string, proof parley.Secr
 	if c.auth.cluster.SSOUser(person) != "" {
 		newUser = ""
 	}
-	a, err := c.vouch(ctx, parley.Vouch{Person: person, NewUser: newUser})
+	a, err := c.vouch(ctx, address, parley.Vouch{Person: person, NewUser: newUser})
 	if err != nil {
 		c.logFailure(address, fmt.Errorf("sub %q: %w", person.Subject, err))
 		return parley.SSOTicket{}, err
@@ -128,9 +128,12 @@ func (c *SSOLogins) LogIn(ctx context.Context, address string, proof parley.Secr
 }
 
 // vouch runs the command, and returns the account that the person can then log in to.
-func (c *SSOLogins) vouch(ctx context.Context, v parley.Vouch) (parley.Account, error) {
+func (c *SSOLogins) vouch(ctx context.Context, address string, v parley.Vouch) (parley.Account, error) {
 	cluster := c.auth.cluster
 	r, err := parley.Do(ctx, cluster, parley.Request{Command: v})
+	if v.NewUser != "" {
+		c.auth.audit("SSO login", address, v, r, err)
+	}
 	if err == nil {
 		err = r.Err()
 	}

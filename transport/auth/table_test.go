@@ -22,7 +22,7 @@ import (
 const required = `
                  any ann bob snd rd  ful exp rev adm
 CreateUser        +   +   +   P   P   +   L   L   +
-DeleteUser        L   +   P   P   P   +   L   L   +
+DeleteUser        L   +   P   P   P   P   L   L   +
 Send              L   +   +   +   P   +   L   L   P
 MaySend           L   +   +   +   P   +   L   L   P
 PreviewReport     L   +   P   P   P   +   L   L   P
@@ -155,7 +155,7 @@ Watch             +   +   P
 const openOwned = `
                  any ann bob snd rd  ful exp rev adm
 CreateUser        +   +   +   P   P   +   L   L   +
-DeleteUser        L   +   P   P   P   +   L   L   +
+DeleteUser        L   +   P   P   P   P   L   L   +
 Send              +   +   +   +   P   +   L   L   P
 MaySend           +   +   +   +   P   +   L   L   P
 PreviewReport     P   +   P   P   P   +   L   L   P

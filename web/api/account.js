@@ -88,7 +88,10 @@ export async function acceptInvitation(user, password, invitationCode) {
   try {
     await command('CreateUser', { name: user, password, invitationCode }, { authorization: '' });
   } catch (error) {
-    if (asRefusal(error).reason !== 'NAME_TAKEN') throw error;
+    const { reason } = asRefusal(error);
+    // Once the invitation is used up, the cluster no longer says whether the name is taken.
+    if (reason === 'INVITATION_NEEDED' && await logIn(user, password)) return true;
+    if (reason !== 'NAME_TAKEN') throw error;
   }
   return logIn(user, password);
 }

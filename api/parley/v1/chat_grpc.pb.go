@@ -176,7 +176,7 @@ type ChatServiceClient interface {
 	// PASSWORD_NEEDED, BAD_PASSWORD, INVITATION_NEEDED.
 	CreateUser(ctx context.Context, in *CreateUserRequest, opts ...grpc.CallOption) (*CreateUserResponse, error)
 	// DeleteUser deletes a user and its mail, and ends the watches of its mailbox.
-	// Error: NO_SUCH_USER.
+	// Errors: NO_SUCH_USER, PASSWORD_LOGIN_REQUIRED, LAST_ADMINISTRATOR.
 	DeleteUser(ctx context.Context, in *DeleteUserRequest, opts ...grpc.CallOption) (*DeleteUserResponse, error)
 	// ListUsers returns names, sorted without regard to case. Error: BAD_PATTERN.
 	ListUsers(ctx context.Context, in *ListUsersRequest, opts ...grpc.CallOption) (*ListUsersResponse, error)
@@ -308,7 +308,7 @@ type ChatServiceClient interface {
 	RevokeInvitation(ctx context.Context, in *RevokeInvitationRequest, opts ...grpc.CallOption) (*RevokeInvitationResponse, error)
 	// ListAccounts returns the state of users' accounts, sorted as by ListUsers. Error: BAD_PATTERN.
 	ListAccounts(ctx context.Context, in *ListAccountsRequest, opts ...grpc.CallOption) (*ListAccountsResponse, error)
-	// SetDisabled disables or enables a user who is not an administrator. Error: NO_SUCH_USER.
+	// SetDisabled disables or enables a user who is not an administrator. Errors: NO_SUCH_USER, DISABLED_BY_ROOT.
 	SetDisabled(ctx context.Context, in *SetDisabledRequest, opts ...grpc.CallOption) (*SetDisabledResponse, error)
 	// EnableBrowserPush lets the cluster send notifications to the push services of the known browsers.
 	EnableBrowserPush(ctx context.Context, in *EnableBrowserPushRequest, opts ...grpc.CallOption) (*EnableBrowserPushResponse, error)
@@ -860,7 +860,7 @@ type ChatServiceServer interface {
 	// PASSWORD_NEEDED, BAD_PASSWORD, INVITATION_NEEDED.
 	CreateUser(context.Context, *CreateUserRequest) (*CreateUserResponse, error)
 	// DeleteUser deletes a user and its mail, and ends the watches of its mailbox.
-	// Error: NO_SUCH_USER.
+	// Errors: NO_SUCH_USER, PASSWORD_LOGIN_REQUIRED, LAST_ADMINISTRATOR.
 	DeleteUser(context.Context, *DeleteUserRequest) (*DeleteUserResponse, error)
 	// ListUsers returns names, sorted without regard to case. Error: BAD_PATTERN.
 	ListUsers(context.Context, *ListUsersRequest) (*ListUsersResponse, error)
@@ -992,7 +992,7 @@ type ChatServiceServer interface {
 	RevokeInvitation(context.Context, *RevokeInvitationRequest) (*RevokeInvitationResponse, error)
 	// ListAccounts returns the state of users' accounts, sorted as by ListUsers. Error: BAD_PATTERN.
 	ListAccounts(context.Context, *ListAccountsRequest) (*ListAccountsResponse, error)
-	// SetDisabled disables or enables a user who is not an administrator. Error: NO_SUCH_USER.
+	// SetDisabled disables or enables a user who is not an administrator. Errors: NO_SUCH_USER, DISABLED_BY_ROOT.
 	SetDisabled(context.Context, *SetDisabledRequest) (*SetDisabledResponse, error)
 	// EnableBrowserPush lets the cluster send notifications to the push services of the known browsers.
 	EnableBrowserPush(context.Context, *EnableBrowserPushRequest) (*EnableBrowserPushResponse, error)
