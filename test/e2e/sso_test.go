@@ -234,6 +234,24 @@ func TestSyncEndsConnectionsAndNotifications(t *testing.T) {
 	c.wantText(c.admin("sso", "revoke", "--since", "1h", "--yes"), `webhooks: 1, with the labels ["cron"]`, "Replace each webhook")
 }
 
+func TestAdministratorCannotUndoSync(t *testing.T) {
+	t.Parallel()
+	c := startSSO(t, 1)
+	n := c.cluster.Nodes()[0]
+	boss := c.finish(n, c.begin(n, "Boss"))
+	for _, user := range []string{"ann", "carl", "dora"} {
+		c.finish(n, c.begin(n, user))
+	}
+	c.admin("promote", "boss")
+	c.call(n, boss, "SetDisabled", object{"user": "dora", "disabled": true}, "")
+	harness.WantAdminRefused(t, n, "over half", "admin", "sync", c.file("sub-Boss\nUnauthorized\n"))
+	harness.WantAdminRefused(t, n, "the last administrator", "admin", "sync", c.file("sub-ann\nsub-carl\n"))
+	c.admin("sync", c.file("sub-Boss\nsub-ann\n"))
+	for _, user := range []string{"carl", "dora"} {
+		c.call(n, boss, "SetDisabled", object{"user": user, "disabled": false}, parley.ReasonDisabledByRoot)
+	}
+}
+
 // logInToIRC returns a connection that the server has welcomed.
 func logInToIRC(t *testing.T, n *local.Node, user string) net.Conn {
 	conn, err := net.Dial("tcp", n.IRC)

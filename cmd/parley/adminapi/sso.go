@@ -48,7 +48,7 @@ type RevokeSinceRequest struct {
 // SyncRequest is the request of [SyncStaff].
 type SyncRequest struct {
 	Staff []string `json:"staff"` // the email address or the "sub" of everyone who may stay
-	Yes   bool     `json:"yes"`   // confirms a list that disables many users
+	Yes   bool     `json:"yes"`   // confirms a list that disables many users, or the last administrator
 }
 
 // LinkRequest is the request of [LinkUser].

@@ -20,16 +20,53 @@ func (v *server) syncStaff(ctx context.Context, req adminapi.SyncRequest) (admin
 	if err := v.catchUp(ctx); err != nil {
 		return adminapi.Sync{}, err
 	}
-	plan, err := planSync(v.node.SSOIdentities(), req.Staff, req.Yes)
+	administrators, err := v.enabledAdministrators()
 	if err != nil {
-		return plan, err
+		return adminapi.Sync{}, err
+	}
+	plan, err := planSync(v.node.SSOIdentities(), administrators, req.Staff, req.Yes)
+	if err != nil {
+		return plan.Sync, err
 	}
 	if err := v.disableLeavers(ctx, plan.Disabled); err != nil {
-		return plan, parley.Errorf(parley.CodeOf(err), "some of %d users may not be disabled, so run the command again: %v",
+		return plan.Sync, parley.Errorf(parley.CodeOf(err), "some of %d users may not be disabled, so run the command again: %v",
 			len(plan.Disabled), err).WithReason(parley.ReasonOf(err))
 	}
+	if err := v.keepDisabled(ctx, plan.alreadyDisabled); err != nil {
+		return plan.Sync, err
+	}
 	_, err = v.do(ctx, parley.RecordSync{})
-	return plan, err
+	return plan.Sync, err
+}
+
+// enabledAdministrators returns the display names of the administrators who can log in.
+func (v *server) enabledAdministrators() (enabled []string, err error) {
+	for _, user := range v.node.Administrators() {
+		account, err := v.node.Account(user)
+		if err != nil {
+			return nil, err
+		}
+		if !account.Disabled {
+			enabled = append(enabled, user)
+		}
+	}
+	return enabled, nil
+}
+
+// keepDisabled disables as root those of the users whom only an administrator has disabled, so that no
+// administrator can enable them again.
+func (v *server) keepDisabled(ctx context.Context, users []string) error {
+	var commands []parley.Command
+	for _, user := range users {
+		account, err := v.node.Account(user)
+		if err != nil {
+			return err
+		}
+		if !account.DisabledByRoot {
+			commands = append(commands, parley.SetDisabled{User: user, Disabled: true})
+		}
+	}
+	return v.runForUsers(ctx, commands)
 }
 
 // disableLeavers disables users, and fills in their webhooks.
@@ -51,14 +88,16 @@ func (v *server) disableLeavers(ctx context.Context, leavers []adminapi.Leaver) 
 	return nil
 }
 
-// fewLeavers is how many users a list can always disable without a confirmation. More need one if they
-// are over a tenth, because then the list is probably incomplete.
-const fewLeavers = 3
+// syncPlan is what a list of staff would change.
+type syncPlan struct {
+	adminapi.Sync
+	alreadyDisabled []string // the disabled users who are not in the list
+}
 
 // planSync decides whom a list of addresses and subjects disables. It refuses a list that looks like the
-// output of a failed script. yes confirms one that disables many, or all.
-func planSync(identities []fsm.SSOIdentity, staff []string, yes bool) (adminapi.Sync, error) {
-	plan := adminapi.Sync{Disabled: []adminapi.Leaver{}}
+// output of a failed script. yes confirms one that disables many users, or all the enabled administrators.
+func planSync(identities []fsm.SSOIdentity, administrators, staff []string, yes bool) (syncPlan, error) {
+	plan := syncPlan{Sync: adminapi.Sync{Disabled: []adminapi.Leaver{}}}
 	addresses, subjects, err := parseStaff(staff)
 	if err != nil {
 		return plan, err
@@ -72,6 +111,8 @@ func planSync(identities []fsm.SSOIdentity, staff []string, yes bool) (adminapi.
 		case id.Disabled:
 			if subjects[id.Subject] || addresses[id.Address] {
 				plan.StillDisabled = append(plan.StillDisabled, id.User)
+			} else {
+				plan.alreadyDisabled = append(plan.alreadyDisabled, id.User)
 			}
 		case subjects[id.Subject]:
 			plan.Staying++
@@ -85,21 +126,36 @@ func planSync(identities []fsm.SSOIdentity, staff []string, yes bool) (adminapi.
 			plan.Disabled = append(plan.Disabled, adminapi.Leaver{User: id.User, Address: id.Address})
 		}
 	}
-	leaving := len(plan.Disabled)
-	if leaving == 0 {
+	if len(plan.Disabled) == 0 {
 		return plan, nil
 	}
-	if plan.Staying == 0 && !yes {
+	if doubt := plan.describeDoubt(administrators); doubt != "" && !yes {
 		return plan, parley.Errorf(parley.CodeBadRequest,
-			"the list has none of the enabled linked users: %s. Nobody was disabled; if the list is right, add --yes", nameSome(plan.Disabled))
-	}
-	if all := leaving + plan.Staying; leaving > fewLeavers && 10*leaving > all && !yes {
-		return plan, parley.Errorf(parley.CodeBadRequest,
-			"the list lacks %d of %d linked users, which is more than %d and over a tenth: %s. Nobody was disabled; if the list is right, add --yes",
-			leaving, all, fewLeavers, nameSome(plan.Disabled))
+			"%s. It would disable %s. Nobody was disabled; if the list is right, add --yes", doubt, nameSome(plan.Disabled))
 	}
 	plan.Unknown = unknownSubjects(identities, staff)
 	return plan, nil
+}
+
+// fewLeavers is how many users a list can disable without a confirmation although they are over a tenth.
+const fewLeavers = 3
+
+// describeDoubt says why a plan that disables somebody needs a confirmation, or returns "".
+func (p *syncPlan) describeDoubt(administrators []string) string {
+	stays := func(user string) bool {
+		return !slices.ContainsFunc(p.Disabled, func(l adminapi.Leaver) bool { return l.User == user })
+	}
+	leaving := len(p.Disabled)
+	all := leaving + p.Staying
+	switch {
+	case 2*leaving > all:
+		return fmt.Sprintf("the list lacks %d of %d linked users, which is over half", leaving, all)
+	case leaving > fewLeavers && 10*leaving > all:
+		return fmt.Sprintf("the list lacks %d of %d linked users, which is more than %d and over a tenth", leaving, all, fewLeavers)
+	case len(administrators) > 0 && !slices.ContainsFunc(administrators, stays):
+		return "the list lacks the last administrator"
+	}
+	return ""
 }
 
 // unknownSubjects returns the entries of a list that are neither an address nor the subject of an SSO identity.

@@ -242,8 +242,9 @@ func (r *adminCmd) syncCmd() *cobra.Command {
 not in it. FILE has one email address, or one "sub" of the provider, on each line. Empty
 lines and those that begin with # are skipped. FILE - is the standard input.
 
-It refuses an empty list. It needs --yes to disable all linked users, or more than three who
-are also over a tenth of them. It enables nobody, and ignores users without an SSO identity.`,
+It refuses an empty list. It needs --yes to disable over half of the linked users, more than
+three who are also over a tenth of them, or the last administrator. It enables nobody, and
+ignores users without an SSO identity. Only root can enable a user whom it has disabled.`,
 		Args: cli.ExactArgs("the file with the addresses"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			staff, err := readStaff(args[0], r.Stdin)
@@ -253,7 +254,7 @@ are also over a tenth of them. It enables nobody, and ignores users without an S
 			return runRestriction(cmd, r, adminapi.SyncStaff, adminapi.SyncRequest{Staff: staff, Yes: yes}, r.showSync)
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "also disable many users, or all")
+	cmd.Flags().BoolVar(&yes, "yes", false, "also disable many users, or the last administrator")
 	return cmd
 }
 
