@@ -34,7 +34,7 @@ type person struct{ Issuer, Subject string }
 // ssoIdentity connects a user with a person.
 type ssoIdentity struct {
 	Person  person // zero while the user is only reserved for the address
-	Address string // for 'parley admin sync'; "" if the provider has verified none
+	Address string // for 'parley admin sync'; "" if the provider has sent none that counts
 	Pos     uint64 // position of the command that set the person
 	Created int64  // time of that command, in Unix nanoseconds
 }
@@ -59,7 +59,11 @@ func (c *contents) ssoIdentityRecord(key, payload string) bool {
 }
 
 func providerTexts(p parley.SSOProvider) []string {
-	return []string{p.Name, p.Issuer, p.ClientID, string(p.ClientSecret), p.Group}
+	texts := []string{p.Name, p.Issuer, p.ClientID, string(p.ClientSecret), p.Group}
+	for _, claim := range p.Claims {
+		texts = append(texts, claim.Name, claim.Value)
+	}
+	return texts
 }
 
 // ssoRecord loads the record keySSO, and reports whether it is well-formed.
@@ -129,6 +133,9 @@ func (c *sso) userOf(p parley.SSOPerson) string {
 	if user, ok := c.byPerson[c.identify(p)]; ok {
 		return user
 	}
+	if p.Unverified && !c.settings.Provider.TrustEmailForReserved {
+		return ""
+	}
 	return c.reserved[p.Address]
 }
 
@@ -155,7 +162,7 @@ func isClosed(p parley.Policy) bool {
 // setSSOCmd replaces the provider, or turns single sign-on off.
 type setSSOCmd struct{ parley.SetSSO }
 
-func (c *setSSOCmd) turnsOff() bool { return c.Provider == parley.SSOProvider{} }
+func (c *setSSOCmd) turnsOff() bool { return strings.Join(providerTexts(c.Provider), "") == "" }
 
 func (c *setSSOCmd) check(actor) reply {
 	p := c.Provider
@@ -165,6 +172,13 @@ func (c *setSSOCmd) check(actor) reply {
 	isComplete := p.Name != "" && p.Issuer != "" && p.ClientID != ""
 	if !c.turnsOff() && (!isComplete || slices.ContainsFunc(providerTexts(p), isMalformed)) {
 		return refusedBadSSOProvider
+	}
+	lacksText := func(claim parley.SSOClaim) bool { return claim.Name == "" || claim.Value == "" }
+	if len(p.Claims) > parley.MaxSSOClaims || slices.ContainsFunc(p.Claims, lacksText) {
+		return refusedBadSSOClaims
+	}
+	if len(p.Claims) == 0 {
+		c.Provider.Claims = nil // as the log returns it
 	}
 	return reply{}
 }

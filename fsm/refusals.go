@@ -168,6 +168,8 @@ var (
 			"otherwise anybody could take a colleague's name, or come back after leaving")
 	refusedBadSSOProvider = defineRefusal(177, parley.CodeBadRequest, parley.ReasonBadPolicy,
 		fmt.Sprintf("single sign-on needs a name, an issuer and a client ID, and each setting must be one line of at most %d bytes", parley.MaxProviderText))
+	refusedBadSSOClaims = defineRefusal(102, parley.CodeBadRequest, parley.ReasonBadPolicy,
+		fmt.Sprintf("each required claim needs a name and a value, such as hd=example.org, and there can be at most %d", parley.MaxSSOClaims))
 	refusedSSOOff = defineRefusal(178, parley.CodePermissionDenied, parley.ReasonSSOOff,
 		parley.SSOOff.Detail)
 	refusedBadSSOProof = defineRefusal(179, parley.CodePermissionDenied, parley.ReasonBadSSOProof,

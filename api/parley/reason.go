@@ -386,7 +386,7 @@ const (
 	ReasonProviderUnavailable Reason = "PROVIDER_UNAVAILABLE"
 	// The provider's answer is not valid for this login, its code was used, or the provider refuses Parley's client ID or secret.
 	ReasonSSOLoginRefused Reason = "SSO_LOGIN_REFUSED"
-	// The provider does not list the person in the required group.
+	// The provider does not list the person in the required group, or with a required claim.
 	ReasonNotInGroup Reason = "NOT_IN_GROUP"
 	// The redirect URI is none of the cluster's.
 	ReasonBadRedirectURI Reason = "BAD_REDIRECT_URI"

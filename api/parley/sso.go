@@ -22,7 +22,22 @@ type SSOProvider struct {
 	ClientID     string // not empty
 	ClientSecret Secret `log:"secret"` // "" for a public client
 	Group        string // only people with it in their claim "groups" get in; "": everybody
+
+	// Claims lets in only people who have, for each name in it, one of the values given for that name. It has
+	// at most [MaxSSOClaims] elements.
+	Claims []SSOClaim `cbor:",omitempty"`
+	// TrustEmail accepts an email address that comes without the claim "email_verified"; see [SSOPerson].Unverified.
+	TrustEmail bool `cbor:",omitzero"`
+	// TrustEmailForReserved lets such an address also claim a user that is reserved for it; see [SetSSOAddress].
+	TrustEmailForReserved bool `cbor:",omitzero"`
 }
+
+// SSOClaim requires a claim of the ID token or the UserInfo endpoint to be Value, or to be a list that has it.
+// Booleans and numbers are compared as JSON spells them. Neither text is empty.
+type SSOClaim struct{ Name, Value string }
+
+// MaxSSOClaims limits [SSOProvider].Claims.
+const MaxSSOClaims = 16
 
 // The limits of the texts in single sign-on, in bytes.
 const (
@@ -47,7 +62,9 @@ func (s SSOSettings) On() bool { return s.Setup != 0 }
 type SSOPerson struct {
 	Setup   uint64 // as in SSOSettings; it selects the issuer
 	Subject string // the claim "sub", which alone identifies the person at that issuer
-	Address string // the verified email address, from [FoldAddress]; "" if there is none
+	Address string // the email address, from [FoldAddress]; "" if there is none that counts
+	// Unverified means that Address counts only because of [SSOProvider].TrustEmail.
+	Unverified bool `cbor:",omitzero"`
 }
 
 // FoldAddress returns the form in which email addresses are compared, and reports whether text is one.
@@ -158,7 +175,7 @@ type SetSSOAddress struct{ User, Address string }
 type UnlinkSSOIdentity struct{ User string }
 
 // RecordSync records that the linked users have just been compared with the list of all who work at the
-// sso. It needs root.
+// company. It needs root.
 //
 // Result: [CodeOK], [CodePermissionDenied].
 type RecordSync struct{}

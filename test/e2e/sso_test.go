@@ -351,4 +351,15 @@ func TestSSOLoginLosesNoSettingByOmission(t *testing.T) {
 	c.wantText(refusal, "give --name again")
 	_, out, _ := harness.RunAdmin(t, n, append(set, "--client-secret-file", "", "--name", "")...)
 	c.wantText(out, "Log in with 127.0.0.1")
+
+	harness.WantAdminRefused(t, n, "needs a name and a value", append(set, "--claim", "hd")...)
+	_, out, warnings := harness.RunAdmin(t, n, append(set, "--claim", "ou=a,dc=b", "--trust-email", "--trust-email-for-reserved")...)
+	c.wantText(out, "claims: ou=a,dc=b\n", "and claim reserved users")
+	c.wantText(warnings, "can take over a reserved user")
+	_, _, refusal = harness.RunAdmin(t, n, append(set, "--trust-email")...)
+	c.wantText(refusal, "give --claim again")
+	_, _, refusal = harness.RunAdmin(t, n, append(set, "--claim", "")...)
+	c.wantText(refusal, "give --trust-email again")
+	_, out, _ = harness.RunAdmin(t, n, append(set, "--claim", "", "--trust-email")...)
+	c.wantText(out, "all whom the provider knows get in", "but claim no reserved user")
 }

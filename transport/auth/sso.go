@@ -74,7 +74,7 @@ func (c *SSOLogins) Finish(ctx context.Context, address string, cb parley.SSOCal
 	if err != nil {
 		return parley.SSOProof{}, c.refuse(address, settings.Provider, err)
 	}
-	person := parley.SSOPerson{Setup: settings.Setup, Subject: found.Subject, Address: found.Address}
+	person := parley.SSOPerson{Setup: settings.Setup, Subject: found.Subject, Address: found.Address, Unverified: found.Unverified}
 	text, err := c.auth.signProof(person)
 	return parley.SSOProof{
 		Text: text, Address: person.Address, User: c.auth.cluster.SSOUser(person), SuggestedName: firstValidName(found.Names),
@@ -188,6 +188,9 @@ func (c *SSOLogins) refuse(address string, p parley.SSOProvider, err error) erro
 	case errors.Is(err, openid.ErrNotInGroup):
 		return parley.Errorf(parley.CodePermissionDenied, "%s does not list you in the group %q, which this chat requires: ask an administrator",
 			p.Name, p.Group).WithReason(parley.ReasonNotInGroup)
+	case errors.Is(err, openid.ErrClaimMismatch):
+		return parley.Errorf(parley.CodePermissionDenied, "this chat does not accept that account at %s, because it lacks a required claim: "+
+			"log in with another account, or ask an administrator", p.Name).WithReason(parley.ReasonNotInGroup)
 	}
 	return parley.Errorf(parley.CodePermissionDenied, "the answer of %s is not valid for this login, or was used already: try again. "+
 		"If that does not help, the node's log says why", p.Name).WithReason(parley.ReasonSSOLoginRefused)

@@ -41,11 +41,15 @@ func (s *ssoStage) turnOn() {
 // prove logs a person with a verified address in at the provider.
 func (s *ssoStage) prove(subject, address string) parley.SSOProof {
 	s.t.Helper()
+	return s.proveLogin(oidcprovider.Person(subject, address))
+}
+
+func (s *ssoStage) proveLogin(login oidcprovider.Login) parley.SSOProof {
+	s.t.Helper()
 	attempt, err := s.logins.Begin(s.ctx, office, redirectURI)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	login := oidcprovider.Person(subject, address)
 	login.IDToken = oidcprovider.Claims{"exp": s.fake.Now().Add(time.Hour).Unix()}
 	code, state := s.provider.Authorize(attempt.URL, login)
 	proof, err := s.logins.Finish(s.ctx, office, parley.SSOCallback{
@@ -103,6 +107,26 @@ func (s *ssoStage) issueToken(svc parley.Service, user string) parley.Credential
 func (s *ssoStage) advance(d time.Duration) {
 	later := s.fake.Now().Add(d)
 	s.fake.Clock = func() time.Time { return later }
+}
+
+func TestUnverifiedAddressClaimsAReservedUserOnlyIfAllowed(t *testing.T) {
+	s := newSSOStage(t)
+	s.must(s.root, parley.SetSSOAddress{User: "ann", Address: "ann@example.org"})
+	prove := func(subject string) parley.SSOProof {
+		return s.proveLogin(oidcprovider.Login{UserInfo: oidcprovider.Claims{"sub": subject, "email": "ann@example.org"}})
+	}
+	provider := s.fake.SSOSettings().Provider
+	provider.TrustEmail = true
+	s.must(s.root, parley.SetSSO{Provider: provider})
+	s.wantNoEntry(prove("1").Text, "", parley.ReasonSSONameNeeded)
+	s.enter(prove("1"), "eve", "eve")
+	if a, err := s.fake.Account("eve"); err != nil || a.SSOAddress != "ann@example.org" {
+		t.Errorf("the address for sync is %q, %v", a.SSOAddress, err)
+	}
+
+	provider.TrustEmailForReserved = true
+	s.must(s.root, parley.SetSSO{Provider: provider})
+	s.enter(prove("2"), "", "ann")
 }
 
 func TestOnlySSOLoginSetsTheFirstPassword(t *testing.T) {

@@ -37,6 +37,10 @@ type SSOProvider struct {
 	ClientID     string `json:"client_id"`
 	ClientSecret string `json:"client_secret" log:"secret"`
 	Group        string `json:"group"`
+
+	Claims                []string `json:"claims"` // each as NAME=VALUE
+	TrustEmail            bool     `json:"trust_email"`
+	TrustEmailForReserved bool     `json:"trust_email_for_reserved"`
 }
 
 // RevokeSinceRequest is the request of [RevokeSince].
@@ -68,6 +72,10 @@ type SSO struct {
 	Group        string             `json:"group,omitempty"`
 	RedirectURIs []string           `json:"redirect_uris"`
 	Sync         *parley.SyncStatus `json:"sync,omitempty"`
+
+	Claims                []string `json:"claims,omitempty"` // each as NAME=VALUE
+	TrustEmail            bool     `json:"trust_email,omitempty"`
+	TrustEmailForReserved bool     `json:"trust_email_for_reserved,omitempty"`
 }
 
 // SSOIdentity is the result of [LinkUser].

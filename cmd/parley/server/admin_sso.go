@@ -16,9 +16,14 @@ import (
 func (v *server) getSSO(ctx context.Context, _ adminapi.None) (adminapi.SSO, error) {
 	err := v.catchUp(ctx)
 	s := v.node.SSOSettings()
+	var claims []string
+	for _, claim := range s.Provider.Claims {
+		claims = append(claims, claim.Name+"="+claim.Value)
+	}
 	return adminapi.SSO{
 		On: s.On(), Name: s.Provider.Name, Issuer: s.Provider.Issuer, ClientID: s.Provider.ClientID, Group: s.Provider.Group,
 		HasSecret: s.Provider.ClientSecret != "", RedirectURIs: v.redirectURIs(), Sync: v.node.SyncStatus(),
+		Claims: claims, TrustEmail: s.Provider.TrustEmail, TrustEmailForReserved: s.Provider.TrustEmailForReserved,
 	}, err
 }
 
@@ -34,9 +39,15 @@ func (v *server) setSSO(ctx context.Context, req adminapi.SSOProvider) (adminapi
 		return adminapi.SSO{}, parley.Errorf(parley.CodeBadRequest,
 			"%v; nothing has changed: check the issuer, and that the nodes can reach it", err).WithReason(parley.ReasonBadPolicy)
 	}
+	var claims []parley.SSOClaim
+	for _, text := range req.Claims {
+		name, value, _ := strings.Cut(text, "=") // the command refuses an empty value
+		claims = append(claims, parley.SSOClaim{Name: name, Value: value})
+	}
 	return v.storeProvider(ctx, parley.SSOProvider{
 		Name: cmp.Or(req.ProviderName, issuer.Hostname()), Issuer: req.Issuer,
 		ClientID: req.ClientID, ClientSecret: parley.Secret(req.ClientSecret), Group: req.Group,
+		Claims: claims, TrustEmail: req.TrustEmail, TrustEmailForReserved: req.TrustEmailForReserved,
 	})
 }
 

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -29,10 +28,22 @@ type claims struct {
 	Email           string     `json:"email"`
 	EmailVerified   any        `json:"email_verified"` // some providers send a string
 	Groups          stringList `json:"groups"`
+
+	all             map[string]json.RawMessage // every claim, by its name
+	emailDenied     bool                       // some "email_verified" has come that is not true
+	userInfoRefused bool                       // the UserInfo endpoint has answered 401, so claims may be missing
+}
+
+// readClaims decodes the claims of an ID token or of the UserInfo endpoint.
+func readClaims(source interface{ Claims(any) error }) (*claims, error) {
+	c := new(claims)
+	err := cmp.Or(source.Claims(c), source.Claims(&c.all))
+	c.emailDenied = c.EmailVerified != nil && !c.isEmailVerified()
+	return c, err
 }
 
 // stringList is a list in JSON that some providers send as a string if it has one element. Any other
-// shape is an empty list: the claim "groups" is no standard, and must not fail a login that needs no group.
+// shape is an empty list: the claim "groups" is not a standard, and must not fail a login that needs no group.
 type stringList []string
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -48,19 +59,25 @@ func (l *stringList) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
+func (c *claims) isEmailVerified() bool { return c.EmailVerified == true || c.EmailVerified == "true" }
+
 // verifiedAddress returns the folded email address, or "" unless the provider says that it has verified it.
 func (c *claims) verifiedAddress() string {
-	if c.EmailVerified != true && c.EmailVerified != "true" {
+	if !c.isEmailVerified() {
 		return ""
 	}
 	address, _ := parley.FoldAddress(c.Email)
 	return address
 }
 
-func (c *claims) person() Person {
+func (c *claims) person(p parley.SSOProvider) Person {
 	username, _, _ := strings.Cut(c.Username, "@") // it is often an address, too
 	mailbox, _, _ := strings.Cut(c.Email, "@")
-	return Person{Subject: c.Subject, Address: c.verifiedAddress(), Names: []string{username, mailbox}}
+	found := Person{Subject: c.Subject, Address: c.verifiedAddress(), Names: []string{username, mailbox}}
+	if found.Address == "" && p.TrustEmail && !c.emailDenied {
+		found.Address, found.Unverified = parley.FoldAddress(c.Email)
+	}
+	return found
 }
 
 // redeem trades a code for an ID token, and returns its verified claims, completed by the UserInfo endpoint.
@@ -76,8 +93,8 @@ func (m *metadata) redeem(ctx context.Context, p parley.SSOProvider, cb parley.S
 	if err != nil {
 		return nil, err
 	}
-	c := new(claims)
-	switch err := idToken.Claims(c); {
+	c, err := readClaims(idToken)
+	switch {
 	case err != nil:
 		return nil, err
 	case idToken.Nonce != derive("nonce", p, cb.Verifier):
@@ -87,7 +104,7 @@ func (m *metadata) redeem(ctx context.Context, p parley.SSOProvider, cb parley.S
 	case c.Subject == "" || len(c.Subject) > parley.MaxSubject:
 		return nil, fmt.Errorf("the sub of the ID token has %d bytes: 1 to %d are allowed", len(c.Subject), parley.MaxSubject)
 	}
-	isComplete := c.verifiedAddress() != "" && (p.Group == "" || slices.Contains(c.Groups, p.Group))
+	isComplete := c.verifiedAddress() != "" && c.checkRequirements(p) == nil
 	if isComplete || m.UserInfoURL == "" {
 		return c, nil
 	}
@@ -98,11 +115,15 @@ func (m *metadata) redeem(ctx context.Context, p parley.SSOProvider, cb parley.S
 // see OpenID Connect Core 1.0, section 5.4.
 func (c *claims) addUserInfo(ctx context.Context, provider *oidc.Provider, token *oauth2.Token) error {
 	info, err := provider.UserInfo(ctx, oauth2.StaticTokenSource(token))
+	if errors.Is(err, errAccessTokenRefused) { // AD FS refuses the access tokens that it issues for an application
+		c.userInfoRefused = true
+		return nil
+	}
 	if err != nil {
 		return err
 	}
-	var more claims
-	if err := info.Claims(&more); err != nil {
+	more, err := readClaims(info)
+	if err != nil {
 		return err
 	}
 	if more.Subject != c.Subject { // section 5.3.2
@@ -110,6 +131,12 @@ func (c *claims) addUserInfo(ctx context.Context, provider *oidc.Provider, token
 	}
 	if c.verifiedAddress() == "" && more.Email != "" { // an address counts only with its own flag
 		c.Email, c.EmailVerified = more.Email, more.EmailVerified
+	}
+	c.emailDenied = c.emailDenied || more.emailDenied
+	for name, value := range more.all {
+		if _, ok := c.all[name]; !ok {
+			c.all[name] = value
+		}
 	}
 	c.Username = cmp.Or(c.Username, more.Username)
 	c.Groups = append(c.Groups, more.Groups...)

@@ -35,6 +35,8 @@ var (
 	ErrBadClient = errors.New("the settings are wrong")
 	// ErrNotInGroup means that the provider has vouched for somebody who lacks the required group.
 	ErrNotInGroup = errors.New("the person is not in the group")
+	// ErrClaimMismatch means that the provider has vouched for somebody who lacks the required value of a claim.
+	ErrClaimMismatch = errors.New("the person lacks the required value of a claim")
 )
 
 // discoveryTimeout limits the request for the provider's endpoints.
@@ -79,7 +81,9 @@ func derive(purpose string, p parley.SSOProvider, verifier parley.Secret) string
 // Person is somebody for whom a provider has vouched.
 type Person struct {
 	Subject string // 1 to [parley.MaxSubject] bytes
-	Address string // from [parley.FoldAddress]; "" unless the provider has verified it
+	Address string // from [parley.FoldAddress]; "" unless the provider has verified it, or is trusted without that
+	// Unverified means that Address counts only because of [parley.SSOProvider].TrustEmail.
+	Unverified bool
 	// Names are what the person may want to be called, the best first. People can often choose them
 	// at the provider, so they prove nothing.
 	Names []string
@@ -100,10 +104,10 @@ func (c *Client) Finish(ctx context.Context, p parley.SSOProvider, cb parley.SSO
 	if err != nil {
 		return Person{}, requests.explain(err, ErrRefused, p.ClientSecret)
 	}
-	if p.Group != "" && !slices.Contains(claims.Groups, p.Group) {
-		return Person{}, fmt.Errorf("%w %q: the provider names %d groups of %q", ErrNotInGroup, p.Group, len(claims.Groups), claims.Subject)
+	if err := claims.checkRequirements(p); err != nil {
+		return Person{}, err
 	}
-	return claims.person(), nil
+	return claims.person(p), nil
 }
 
 // Check returns an error unless a provider answers at issuer, and describes itself as a login needs it.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"strings"
@@ -155,6 +156,8 @@ func TestGroupLimitsWhoGetsIn(t *testing.T) {
 		{[]string{"dev", "ops"}, nil, nil},
 		{nil, []string{"ops"}, nil},
 		{nil, "ops", nil},
+		{[]string{"/ops"}, nil, nil},
+		{[]string{"/guests/ops", "/ops/alumni", "//ops"}, nil, ErrNotInGroup},
 		{nil, nil, ErrNotInGroup},
 		{[]fake.Claims{{"name": "dev"}}, []string{"ops"}, nil},
 		{fake.Claims{"ops": true}, []int{7}, ErrNotInGroup},
@@ -169,6 +172,91 @@ func TestGroupLimitsWhoGetsIn(t *testing.T) {
 	attempt, _ := r.client.Begin(t.Context(), r.settings, redirectURI)
 	if u, _ := url.Parse(attempt.URL); u.Query().Get("scope") != "openid profile email groups" {
 		t.Errorf("the login page is %s", attempt.URL)
+	}
+}
+
+func TestRefusalNamesSomeOfTheGroupsThatCame(t *testing.T) {
+	r := newRig(t)
+	r.settings.Group = "chat"
+	groups := []string{"/staff/chat"}
+	for i := range 100 {
+		groups = append(groups, strings.Repeat("x", 1000+i))
+	}
+	_, err := r.finish(r.authorize(annWith(fake.Claims{"groups": groups})))
+	r.wantError("a subgroup", err, ErrNotInGroup, `"/staff/chat"`)
+	if err != nil && len(err.Error()) > 2000 {
+		t.Errorf("the error has %d bytes", len(err.Error()))
+	}
+}
+
+func TestClaimsLimitWhoGetsIn(t *testing.T) {
+	r := newRig(t)
+	r.settings.Claims = []parley.SSOClaim{{Name: "hd", Value: "a.org"}, {Name: "hd", Value: "b.org"}, {Name: "staff", Value: "true"}}
+	for _, c := range []struct {
+		idToken, userInfo fake.Claims
+		want              error
+	}{
+		{fake.Claims{"hd": "a.org", "staff": true}, nil, nil},
+		{fake.Claims{"hd": []string{"c.org", "b.org"}}, fake.Claims{"staff": "true"}, nil},
+		{fake.Claims{"hd": "a.org"}, nil, ErrClaimMismatch},
+		{fake.Claims{"hd": "a.org", "staff": false}, nil, ErrClaimMismatch},
+		{fake.Claims{"hd": "true", "staff": "a.org"}, nil, ErrClaimMismatch},
+		{fake.Claims{"hd": "a.org.evil.test", "staff": true}, nil, ErrClaimMismatch},
+		{fake.Claims{"HD": "a.org", "hd": nil, "staff": true}, nil, ErrClaimMismatch},
+		{fake.Claims{"hd": "c.org", "staff": true}, fake.Claims{"hd": "a.org"}, ErrClaimMismatch},
+	} {
+		l := annWith(c.idToken)
+		maps.Copy(l.UserInfo, c.userInfo)
+		if _, err := r.finish(r.authorize(l)); !errors.Is(err, c.want) {
+			t.Errorf("%v and %v: %v, want %v", c.idToken, c.userInfo, err, c.want)
+		}
+	}
+}
+
+func TestIDTokenDecidesIfUserInfoRefuses(t *testing.T) {
+	r := newRig(t)
+	refuse := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }
+	r.Intercept(fake.PathUserInfo, refuse)
+	if got, err := r.finish(r.authorize(ann())); err != nil || got.Subject != "1" {
+		t.Errorf("without requirements: %+v, %v", got, err)
+	}
+	r.settings.Group, r.settings.Claims = "ops", []parley.SSOClaim{{Name: "hd", Value: "a.org"}}
+	complete := annWith(fake.Claims{"groups": "ops", "hd": "a.org"})
+	if _, err := r.finish(r.authorize(complete)); err != nil {
+		t.Error("with all that is required:", err)
+	}
+	_, err := r.finish(r.authorize(annWith(fake.Claims{"hd": "a.org"})))
+	r.wantError("without the group", err, ErrNotInGroup, "answers 401")
+	_, err = r.finish(r.authorize(annWith(fake.Claims{"groups": "ops"})))
+	r.wantError("without the claim", err, ErrClaimMismatch, "answers 401")
+
+	r.Intercept(fake.PathKeys, refuse)
+	_, err = r.finish(r.authorize(complete))
+	r.wantError("without the keys", err, ErrUnavailable, "status 401")
+}
+
+func TestTrustedAddressCountsUnlessTheProviderDeniesIt(t *testing.T) {
+	r := newRig(t)
+	r.settings.TrustEmail = true
+	const address = "ann@example.org"
+	for _, c := range []struct {
+		idToken, userInfo any // the claim email_verified
+		want              string
+		unverified        bool
+	}{
+		{nil, nil, address, true},
+		{nil, true, address, false},
+		{false, nil, "", false},
+		{nil, "false", "", false},
+	} {
+		l := fake.Login{IDToken: fake.Claims{"email": address, "email_verified": c.idToken}, UserInfo: ann().UserInfo}
+		l.UserInfo["email_verified"] = c.userInfo
+		if c.userInfo == nil {
+			delete(l.UserInfo, "email_verified")
+		}
+		if got, err := r.finish(r.authorize(l)); err != nil || got.Address != c.want || got.Unverified != c.unverified {
+			t.Errorf("%+v: %+v, %v", c, got, err)
+		}
 	}
 }
 

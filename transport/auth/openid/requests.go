@@ -21,6 +21,9 @@ const (
 	maxErrorText = 300     // characters of an error that may quote a provider
 )
 
+// errAccessTokenRefused is the status 401 from the UserInfo endpoint. It is not an outage.
+var errAccessTokenRefused = errors.New("the UserInfo endpoint refuses the access token")
+
 // transport keeps no connections: logins are rare, and an idle one would need an owner that closes it.
 var transport = &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}
 
@@ -40,7 +43,7 @@ func (r *requests) context() context.Context {
 // RoundTrip implements [http.RoundTripper].
 func (r *requests) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := fetch(request.WithContext(r.ctx))
-	if err != nil {
+	if err != nil && !errors.Is(err, errAccessTokenRefused) {
 		r.outage.Store(new(fmt.Errorf("%s %s: %w", request.Method, request.URL.Redacted(), err)))
 	}
 	return response, err
@@ -65,6 +68,8 @@ func fetch(request *http.Request) (*http.Response, error) {
 	case request.Method == http.MethodPost && (status == http.StatusBadRequest || status == http.StatusUnauthorized),
 		request.Method == http.MethodPost && status == http.StatusForbidden && json.Valid(body):
 		return response, nil // the token endpoint refuses the code or the client
+	case status == http.StatusUnauthorized && request.Header.Get("Authorization") != "":
+		return nil, errAccessTokenRefused // no other GET request has credentials
 	case status != http.StatusOK:
 		return nil, fmt.Errorf("status %d", status)
 	case !json.Valid(body) && !strings.HasPrefix(response.Header.Get("Content-Type"), "application/jwt"):

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -63,6 +64,10 @@ Whoever controls the provider can then log in as any linked user.`,
 			if args.Issuer == "" || args.ClientID == "" {
 				return cli.Usagef("%s: --issuer and --client-id are needed", cmd.CommandPath())
 			}
+			if args.TrustEmailForReserved && !args.TrustEmail {
+				return cli.Usagef("--trust-email-for-reserved needs --trust-email")
+			}
+			args.Claims = slices.DeleteFunc(args.Claims, func(claim string) bool { return claim == "" })
 			secret, err := cli.ReadSecret(secretFile, cli.ClientSecretEnv)
 			if err != nil {
 				return err
@@ -74,6 +79,11 @@ Whoever controls the provider can then log in as any linked user.`,
 			if secret == "" {
 				fmt.Fprintln(r.Stderr, "warning: without --client-secret-file, the provider must know Parley as a public client")
 			}
+			if args.TrustEmailForReserved {
+				if err := r.confirmTrustForReserved(); err != nil {
+					return err
+				}
+			}
 			return runAction(cmd, r, adminapi.SetSSO, args, r.showSSO)
 		},
 	}
@@ -82,9 +92,24 @@ Whoever controls the provider can then log in as any linked user.`,
 	f.StringVar(&args.ClientID, "client-id", "", "Parley's OIDC client `ID`")
 	f.StringVar(&secretFile, "client-secret-file", "", "`file` with Parley's OIDC client secret, instead of "+cli.ClientSecretEnv)
 	f.StringVar(&args.Group, "group", "", "let in only the members of this `group` (default: all whom the provider knows)")
+	f.StringArrayVar(&args.Claims, "claim", nil,
+		"let in only people with the claim `NAME=VALUE`, such as hd=example.org; repeat a name to allow several values")
+	f.BoolVar(&args.TrustEmail, "trust-email", false, "let addresses without the claim email_verified count for 'parley admin sync'")
+	f.BoolVar(&args.TrustEmailForReserved, "trust-email-for-reserved", false,
+		"also let such addresses claim the users that 'parley admin link' has reserved")
 	f.StringVar(&args.ProviderName, "name", "", "`name` on the button \"Log in with ...\" (default: the issuer's host)")
 	f.Lookup("name").Annotations = map[string][]string{cli.CommandLineOnly: nil} // elsewhere, it is the name of the node
 	return cmd
+}
+
+// confirmTrustForReserved warns of --trust-email-for-reserved, and asks on a terminal.
+func (r *adminCmd) confirmTrustForReserved() error {
+	fmt.Fprintln(r.Stderr, "warning: with --trust-email-for-reserved, anybody who can choose their address at the provider, "+
+		"such as a guest, can take over a reserved user and read its messages. Turn it off once the reserved users have logged in.")
+	if !cli.IsTerminal(r.Stdin) {
+		return nil
+	}
+	return cli.Confirm(r.Stdin, r.Stderr, "Do you want to continue?")
 }
 
 // checkReplacement guards against two mistakes in settings that replace earlier ones: a forgotten setting, and
@@ -96,6 +121,12 @@ func (r *adminCmd) checkReplacement(cmd *cobra.Command, args adminapi.SSOProvide
 	}
 	if old.Group != "" && !cmd.Flags().Changed("group") {
 		return cli.Usagef("so far, only the group %q got in: give --group again, or --group '' to let in all whom the provider knows", old.Group)
+	}
+	if len(old.Claims) > 0 && !cmd.Flags().Changed("claim") {
+		return cli.Usagef("so far, only people with the claims %q got in: give --claim again, or --claim '' to require none", old.Claims)
+	}
+	if old.TrustEmail && old.Issuer == args.Issuer && !cmd.Flags().Changed("trust-email") {
+		return cli.Usagef("so far, addresses without email_verified counted: give --trust-email again, or --trust-email=false")
 	}
 	if old.On && old.Issuer == args.Issuer && old.ClientID == args.ClientID {
 		if old.HasSecret && args.ClientSecret == "" && !cmd.Flags().Changed("client-secret-file") {
@@ -112,14 +143,29 @@ func (r *adminCmd) checkReplacement(cmd *cobra.Command, args adminapi.SSOProvide
 	return nil
 }
 
+// describeAdmission returns the lines that say who gets in, and which addresses count.
+func describeAdmission(c adminapi.SSO) []string {
+	lines := []string{"group: " + cmp.Or(c.Group, "none, so all whom the provider knows get in")}
+	if len(c.Claims) > 0 {
+		lines = []string{"group: " + cmp.Or(c.Group, "none"), "claims: " + strings.Join(c.Claims, ", ")}
+	}
+	switch {
+	case c.TrustEmailForReserved:
+		lines = append(lines, "addresses without email_verified: count for sync, and claim reserved users")
+	case c.TrustEmail:
+		lines = append(lines, "addresses without email_verified: count for sync, but claim no reserved user")
+	}
+	return lines
+}
+
 func (r *adminCmd) showSSO(c adminapi.SSO) error {
 	lines := []string{"single sign-on is off"}
 	if c.On {
 		lines = []string{"single sign-on is on: \"Log in with " + c.Name + "\""}
 	}
 	if c.Issuer != "" {
-		lines = append(lines, "issuer: "+c.Issuer, "client ID: "+c.ClientID,
-			"group: "+cmp.Or(c.Group, "none, so all whom the provider knows get in"))
+		lines = append(lines, "issuer: "+c.Issuer, "client ID: "+c.ClientID)
+		lines = append(lines, describeAdmission(c)...)
 	}
 	if c.Sync != nil {
 		lines = append(lines, "sync: "+cli.DescribeSync(*c.Sync))
@@ -204,7 +250,8 @@ func (r *adminCmd) linkCmd() *cobra.Command {
 		Use:   "link USER ADDRESS",
 		Short: "Link an existing user to the SSO identity with this email address",
 		Long: `Link reserves a user for an email address. The first SSO login with that address gets
-the user, if the provider has verified the address and the person has no user yet.
+the user, if the provider has verified the address and the person has no user yet. For a
+provider that verifies none, see --trust-email-for-reserved in 'parley admin sso set'.
 
 If the user is linked already, only the address that 'parley admin sync' looks for changes.`,
 		Args: cli.ExactArgs("the user's name", "the email address"),
@@ -289,6 +336,10 @@ func (r *adminCmd) showSync(s adminapi.Sync) error {
 		if err := cli.PrintTokens(r.Stdout, l.Webhooks); err != nil {
 			return err
 		}
+	}
+	if slices.ContainsFunc(s.Disabled, func(l adminapi.Leaver) bool { return l.Address == "" }) {
+		fmt.Fprintln(r.Stderr, "warning: users without a verified address were disabled, although they may be in the list. "+
+			"If your provider never sends email_verified, see --trust-email in 'parley admin sso set --help'")
 	}
 	for _, address := range s.Shared {
 		fmt.Fprintf(r.Stderr, "warning: several users have the address %s, and all of them stay: see 'parley admin users'\n", cli.Escape(address))
