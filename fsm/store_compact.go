@@ -31,7 +31,11 @@ type CompactProgress struct {
 //
 // Compact calls step before each write to the new file, and while it waits. If that returns an error, or ctx
 // ends, or the new file cannot be written, the old one stays in use. Calls of Compact must not overlap.
+// It refuses a file that is a symbolic link.
 func (f *FSM) Compact(ctx context.Context, step func(CompactProgress) error) error {
+	if err := disk.CheckReplaceable(f.path); err != nil {
+		return err
+	}
 	if err := f.checkpoint(); err != nil { // overwrites the texts of redacted messages
 		return err
 	}

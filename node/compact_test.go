@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -331,4 +332,29 @@ func TestCompactReportsDataFromBeforeARecovery(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.wantCompacted(t, n, nil)
+}
+
+func TestCompactRefusesAFileThatIsASymbolicLink(t *testing.T) {
+	t.Parallel()
+	for path, refused := range map[string]bool{"raft.db": true, "state/state.db": true, "state": false} {
+		t.Run(path, func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t, 1, smallStage)
+			must(t, c.leader(), parley.CreateUser{Name: "ann"})
+			c.stop("n1")
+			link, target := filepath.Join(c.dir, "n1", "group-0", path), filepath.Join(c.dir, "elsewhere")
+			if err := errors.Join(os.Rename(link, target), os.Symlink(target, link)); err != nil {
+				t.Fatal(err)
+			}
+			n := c.startAlone("n1")
+			failure := compact(t, n, nil)["n1"]
+			if refused && !strings.Contains(failure, path+" is a symbolic link") || !refused && failure != "" {
+				t.Errorf("the failure is %q", failure)
+			}
+			if _, err := os.Readlink(link); err != nil {
+				t.Error("the link was replaced:", err)
+			}
+			must(t, n, parley.Send{To: "ann", Body: "the node goes on"})
+		})
+	}
 }

@@ -38,6 +38,17 @@ func Rename(from, to string) error {
 	return Sync(filepath.Dir(to))
 }
 
+// CheckReplaceable returns an error if path is a symbolic link. A [Rename] to it would replace only the link, so
+// the old content would stay where the link points, and the new one might be on another disk.
+func CheckReplaceable(path string) error {
+	info, err := os.Lstat(path)
+	if err == nil && info.Mode()&os.ModeSymlink != 0 {
+		return fmt.Errorf("%s is a symbolic link, whose target would keep the old content: "+
+			"stop the node and move the file itself there, or link its whole directory instead", path)
+	}
+	return err
+}
+
 // Sync fsyncs a file or a directory.
 func Sync(path string) error {
 	f, err := os.Open(path)

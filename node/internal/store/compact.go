@@ -19,7 +19,11 @@ import (
 // nothing. See ADR 123.
 //
 // Compact calls step between its writes, and gives up if that returns an error. Calls must not overlap.
+// It refuses a file that is a symbolic link.
 func (s *Store) Compact(keep uint64, step func() error) error {
+	if err := disk.CheckReplaceable(s.path); err != nil {
+		return err
+	}
 	if err := s.log.deleteBefore(keep, step); err != nil {
 		return err
 	}
