@@ -24,6 +24,8 @@ type BackupOrigin struct {
 	// Servers has the IDs of all present and former nodes, also of those before a restore. No other
 	// cluster has any of them, so they identify this one.
 	Servers []string `json:"servers"`
+	// Stale means that the node reaches no majority, so that Index may be behind the cluster's.
+	Stale bool `json:"stale,omitempty"`
 }
 
 // BackupOrigin returns the origin of a backup that the given node takes at the cluster's time now.
@@ -34,15 +36,16 @@ func (f *FSM) BackupOrigin(server string, now time.Time) BackupOrigin {
 }
 
 // Backup writes the latest checkpoint to w, without blocking later checkpoints. If since is zero,
-// it writes a full backup. Otherwise it writes an incremental backup with since as its base.
+// it writes a full backup. Otherwise it writes an incremental backup with since as its base. Unless
+// staleAsOf is zero, the backup is marked as stale; see [backupfile.Header].
 //
 // If attached is not nil, Backup sets it to the files that the messages in the backup refer to.
-func (f *FSM) Backup(w io.Writer, since backupfile.Summary, attached *[]parley.File) error {
+func (f *FSM) Backup(w io.Writer, since backupfile.Summary, staleAsOf time.Time, attached *[]parley.File) error {
 	if since.Head.Index > f.Applied() {
 		return parley.Errorf(parley.CodeBadRequest, "the older backup is not of this cluster: make a full backup")
 	}
 	r, err := f.snaps.stream(func(tx *bbolt.Tx, out io.Writer) error {
-		return writeBackup(out, f.path, tx, since, attached)
+		return writeBackup(out, f.path, tx, since, staleAsOf, attached)
 	})
 	if err != nil {
 		return err
@@ -54,13 +57,13 @@ func (f *FSM) Backup(w io.Writer, since backupfile.Summary, attached *[]parley.F
 	return err
 }
 
-func writeBackup(out io.Writer, path string, tx *bbolt.Tx, since backupfile.Summary, attached *[]parley.File) error {
+func writeBackup(out io.Writer, path string, tx *bbolt.Tx, since backupfile.Summary, staleAsOf time.Time, attached *[]parley.File) error {
 	meta := newVerifier()
 	err := checkpoint.Meta.ForEach(tx, func(k, payload []byte) error { return meta.load(checkpoint.Meta, k, payload) })
 	if err != nil {
 		return err
 	}
-	head := backupfile.Header{Version: meta.loadedVersion, Index: meta.index, Time: meta.now}
+	head := backupfile.Header{Version: meta.loadedVersion, Index: meta.index, Time: meta.now, AsOf: stampOf(staleAsOf)}
 	w := backupfile.NewWriter(out, head, since)
 	files := make(fileSet)
 	err = checkpoint.WalkTx(path, tx, func(b *checkpoint.Bucket, key, payload []byte) error {

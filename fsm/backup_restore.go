@@ -39,9 +39,10 @@ func FilesOfBackup(path string) (backupfile.Summary, []parley.File, error) {
 
 // BackupInfo describes the state in a backup.
 type BackupInfo struct {
-	Time    time.Time `json:"time"` // timestamp of the newest log entry in the backup
-	Users   uint64    `json:"users"`
-	Version uint64    `json:"version"` // format version of the state
+	Time      time.Time `json:"time"` // timestamp of the newest log entry in the backup
+	Users     uint64    `json:"users"`
+	Version   uint64    `json:"version"`        // format version of the state
+	StaleAsOf time.Time `json:"as_of,omitzero"` // see [backupfile.Header.StaleAsOf]
 
 	Files []parley.File `json:"-"` // uploaded files that the backup's messages refer to
 
@@ -62,7 +63,7 @@ func (i BackupInfo) Has(name string) bool {
 func VerifyBackup(set backupfile.Set, found func(parley.Message)) (BackupInfo, error) {
 	v := newVerifier()
 	var last parley.MessageID
-	_, err := set.Walk(checkBackupVersion, func(b *checkpoint.Bucket, key, payload []byte) error {
+	newest, err := set.Walk(checkBackupVersion, func(b *checkpoint.Bucket, key, payload []byte) error {
 		if err := v.load(b, key, payload); err != nil || b != checkpoint.Mail {
 			return err
 		}
@@ -79,6 +80,7 @@ func VerifyBackup(set backupfile.Set, found func(parley.Message)) (BackupInfo, e
 		Time:      time.Unix(0, v.now).UTC(),
 		Users:     v.mailboxes - uint64(len(v.rooms)) - v.dmIndex.count,
 		Version:   v.loadedVersion,
+		StaleAsOf: newest.Head.StaleAsOf(),
 		Files:     v.files.list(),
 		directory: v.directory,
 	}
@@ -102,19 +104,19 @@ func (v *verifier) message(pos uint64, payload []byte) parley.Message {
 const restoreBytes = 8 << 20
 
 // RestoreBackup writes the backup's state as a checkpoint in a new directory. It verifies only
-// checksums: [Open] validates the records.
-func RestoreBackup(set backupfile.Set, dir string) (err error) {
+// checksums: [Open] validates the records. It returns the header of the newest backup in the set.
+func RestoreBackup(set backupfile.Set, dir string) (head backupfile.Header, err error) {
 	path := filepath.Join(dir, checkpointName)
 	if err := prepareDir(dir, path); err != nil {
-		return err
+		return head, err
 	}
 	db, err := checkpoint.Open(path)
 	if err != nil {
-		return err
+		return head, err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
 	records := recordBatch{packed: checkpoint.Mail}
-	_, err = set.Walk(checkBackupVersion, func(b *checkpoint.Bucket, key, payload []byte) (err error) {
+	newest, err := set.Walk(checkBackupVersion, func(b *checkpoint.Bucket, key, payload []byte) (err error) {
 		records.add(b, key, payload)
 		if records.bytes >= restoreBytes {
 			err = db.Update(records.write)
@@ -123,7 +125,7 @@ func RestoreBackup(set backupfile.Set, dir string) (err error) {
 		return err
 	})
 	if err != nil {
-		return err
+		return head, err
 	}
-	return db.Update(records.write)
+	return newest.Head, db.Update(records.write)
 }

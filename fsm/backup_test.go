@@ -37,7 +37,7 @@ func TestBackup(t *testing.T) {
 			l.checkpoint()
 		}
 		return backup.Write(p)
-	}), backupfile.Summary{}, nil); err != nil {
+	}), backupfile.Summary{}, time.Time{}, nil); err != nil {
 		t.Fatal(err)
 	}
 
@@ -48,7 +48,7 @@ func TestBackup(t *testing.T) {
 		}
 		to := filepath.Join(t.TempDir(), "state")
 		info, verified := VerifyBackup(backupfile.Set{path}, func(parley.Message) {})
-		if copied = RestoreBackup(backupfile.Set{path}, to); verified != nil || copied != nil {
+		if _, copied = RestoreBackup(backupfile.Set{path}, to); verified != nil || copied != nil {
 			return verified, copied
 		}
 		if info.Users != 5 || !info.Time.Equal(epoch) {
@@ -99,7 +99,7 @@ func backUp(l *testLog, set backupfile.Set) (backupfile.Set, []byte) {
 	l.checkpoint()
 	var b bytes.Buffer
 	path := filepath.Join(l.t.TempDir(), "backup")
-	if err := errors.Join(l.f.Backup(&b, since, nil), os.WriteFile(path, b.Bytes(), 0o600)); err != nil {
+	if err := errors.Join(l.f.Backup(&b, since, time.Time{}, nil), os.WriteFile(path, b.Bytes(), 0o600)); err != nil {
 		l.t.Fatal(err)
 	}
 	return append(slices.Clone(set), path), b.Bytes()
@@ -135,7 +135,7 @@ func TestIncrementalBackup(t *testing.T) {
 		}
 	}
 	dir := t.TempDir()
-	if err := RestoreBackup(slices.Concat(set[2:], set[:2]), dir); err != nil {
+	if _, err := RestoreBackup(slices.Concat(set[2:], set[:2]), dir); err != nil {
 		t.Fatal(err)
 	}
 	if mustDigest(t, start(t, Config{Dir: dir})) != mustDigest(t, l.f) {
@@ -150,7 +150,7 @@ func TestIncrementalBackup(t *testing.T) {
 		set[3] + " is an incremental backup": slices.Concat(set[:2], set[3:]),
 		"are both full backups":              slices.Concat(set, foreign),
 	} {
-		if err := RestoreBackup(c, t.TempDir()); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := RestoreBackup(c, t.TempDir()); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}

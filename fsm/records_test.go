@@ -353,7 +353,9 @@ func TestRecordWithoutTypeIsNotBackedUp(t *testing.T) {
 	f := startChanged(t, func(st *state) { st.setRecord("?", "a secret") })
 	defer f.Close() // or start would verify the checkpoint
 	var backup bytes.Buffer
-	err := f.st.db.View(func(tx *bbolt.Tx) error { return writeBackup(&backup, f.path, tx, backupfile.Summary{}, nil) })
+	err := f.st.db.View(func(tx *bbolt.Tx) error {
+		return writeBackup(&backup, f.path, tx, backupfile.Summary{}, time.Time{}, nil)
+	})
 	if !errors.Is(err, ErrDamaged) || strings.Contains(backup.String(), "a secret") {
 		t.Errorf("the error is %v, and the backup has %q", err, &backup)
 	}

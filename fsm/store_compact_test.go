@@ -8,6 +8,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm/backupfile"
@@ -110,7 +111,7 @@ func TestCompactWaitsForTransfers(t *testing.T) {
 	if err != nil || !received || hasSecret(t, l.f) || l.f.FileSize() >= before {
 		t.Fatalf("waited: %v; the file had %d bytes, and has %d: %v", received, before, l.f.FileSize(), err)
 	}
-	if err := l.f.Backup(io.Discard, backupfile.Summary{}, nil); err != nil {
+	if err := l.f.Backup(io.Discard, backupfile.Summary{}, time.Time{}, nil); err != nil {
 		t.Errorf("backup of the new file: %v", err)
 	}
 

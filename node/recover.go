@@ -32,9 +32,10 @@ type RecoverConfig struct {
 
 // RecoveredData describes the data with which a new generation would begin.
 type RecoveredData struct {
-	Newest time.Time    // of the newest entry
-	Lost   files.Amount // the attachments that are missing
-	Issuer string       // of single sign-on, even if that is off; "" if it was never set
+	Newest    time.Time    // of the newest entry
+	Lost      files.Amount // the attachments that are missing
+	Issuer    string       // of single sign-on, even if that is off; "" if it was never set
+	StaleAsOf time.Time    // see [backupfile.Header.StaleAsOf]; zero without a backup
 }
 
 // Recover makes a node the only member of a new generation of its cluster. It applies the whole log,
@@ -73,8 +74,9 @@ func (cfg *RecoverConfig) writeGeneration(next, d *store.Dir) (err error) {
 	if err != nil {
 		return err
 	}
+	var head backupfile.Header
 	if cfg.Backup != nil {
-		err = fsm.RestoreBackup(cfg.Backup, statePath)
+		head, err = fsm.RestoreBackup(cfg.Backup, statePath)
 	} else {
 		var from string
 		if from, err = d.StatePath(); err == nil {
@@ -108,7 +110,7 @@ func (cfg *RecoverConfig) writeGeneration(next, d *store.Dir) (err error) {
 		return err
 	}
 	if cfg.Confirm != nil {
-		data := RecoveredData{Newest: f.Now(), Lost: found.Lost, Issuer: f.SSOSettings().Provider.Issuer}
+		data := RecoveredData{Newest: f.Now(), Lost: found.Lost, Issuer: f.SSOSettings().Provider.Issuer, StaleAsOf: head.StaleAsOf()}
 		if err := cfg.Confirm(data); err != nil {
 			return err
 		}
@@ -169,19 +171,35 @@ func applyLog(f *fsm.FSM, log raft.LogStore, last uint64) error {
 // Backup writes a copy of the state that includes every command that any node acknowledged before
 // the call. ctx applies only until the first byte is written. since selects an incremental backup,
 // see [fsm.FSM.Backup].
+//
+// If ctx is from [parley.WithStale], a node without a majority writes what it has applied, and marks the
+// backup as stale.
 func (n *Node) Backup(ctx context.Context, w io.Writer, since backupfile.Summary, named *[]parley.File) error {
-	if err := n.checkpointAcknowledged(ctx); err != nil {
+	if _, err := n.awaitBackup(ctx); err != nil {
 		return err
 	}
-	return n.fsm.Backup(w, since, named)
+	if err := n.fsm.Checkpoint(ctx); err != nil {
+		return err
+	}
+	return n.fsm.Backup(w, since, parley.StaleReadsOf(ctx).AsOf(), named)
 }
 
-// BackupOrigin describes this node and its cluster, for choosing the base of a backup. It needs a majority.
+// BackupOrigin describes this node and its cluster, for choosing the base of a backup. It needs a majority,
+// unless ctx is from [parley.WithStale].
 func (n *Node) BackupOrigin(ctx context.Context) (fsm.BackupOrigin, error) {
-	if err := n.waitReadIndex(ctx, true); err != nil {
+	stale, err := n.awaitBackup(ctx)
+	if err != nil {
 		return fsm.BackupOrigin{}, err
 	}
-	return n.fsm.BackupOrigin(string(n.server), n.Now()), nil
+	origin := n.fsm.BackupOrigin(string(n.server), n.Now())
+	origin.Stale = stale
+	return origin, nil
+}
+
+// awaitBackup is awaitRead without the policy for stale reads. That limits users whose rights may have ended,
+// whereas root can read the disk anyway.
+func (n *Node) awaitBackup(ctx context.Context) (stale bool, err error) {
+	return n.awaitReadOrAllow(ctx, func(time.Time) *parley.Error { return n.checkHasClusterState() })
 }
 
 // checkpointAcknowledged writes a checkpoint that includes every command that any node acknowledged

@@ -20,6 +20,11 @@ func (n *Node) awaitQuery(ctx context.Context, q parley.Query, forward bool) err
 // reads and no majority confirms the read. Then the state is read as it is, which awaitRead records in
 // ctx and reports in stale. See docs/adr/0114.
 func (n *Node) awaitRead(ctx context.Context) (stale bool, err error) {
+	return n.awaitReadOrAllow(ctx, n.checkStaleRead)
+}
+
+// awaitReadOrAllow is awaitRead with the function that decides whether a stale state may be read.
+func (n *Node) awaitReadOrAllow(ctx context.Context, checkStale func(asOf time.Time) *parley.Error) (stale bool, err error) {
 	reads := parley.StaleReadsOf(ctx)
 	if reads == nil {
 		return false, n.waitReadIndex(ctx, true)
@@ -29,7 +34,7 @@ func (n *Node) awaitRead(ctx context.Context) (stale bool, err error) {
 		return false, err
 	}
 	asOf := n.upToDate() // before the read, so that the answer is at least that new
-	if err := n.checkStaleRead(asOf); err != nil {
+	if err := checkStale(asOf); err != nil {
 		return false, err
 	}
 	reads.Record(asOf)
@@ -43,17 +48,27 @@ func (n *Node) confirmUpToDate(ctx context.Context) error {
 	return n.waitReadIndex(ctx, true)
 }
 
-// checkStaleRead returns why this node must not serve its state, which is complete up to asOf, without
-// a majority. It returns nil if it may.
-func (n *Node) checkStaleRead(asOf time.Time) *parley.Error {
-	limit := n.fsm.Policy().WithDefaults().StaleAge
-	switch age := n.ExpiryTime().Sub(asOf); {
+// checkHasClusterState returns an error if this node's state is not even an earlier one of its cluster.
+func (n *Node) checkHasClusterState() *parley.Error {
+	switch {
 	case n.removed():
 		return parley.Errorf(parley.CodeNoQuorum,
 			"%s was removed from the cluster, or its data was replaced by a restore: use another node", n.cfg.Name).
 			WithReason(parley.ReasonNodeRemoved)
 	case n.fsm.IsNew():
 		return parley.Errorf(parley.CodeNoQuorum, "%s has no data of the cluster yet: use another node", n.cfg.Name)
+	}
+	return nil
+}
+
+// checkStaleRead returns why this node must not serve its state, which is complete up to asOf, without
+// a majority. It returns nil if it may.
+func (n *Node) checkStaleRead(asOf time.Time) *parley.Error {
+	if err := n.checkHasClusterState(); err != nil {
+		return err
+	}
+	limit := n.fsm.Policy().WithDefaults().StaleAge
+	switch age := n.ExpiryTime().Sub(asOf); {
 	case limit < 0:
 		return parley.Errorf(parley.CodeNoQuorum,
 			"%s reaches no majority, and an administrator has turned stale reads off: start more nodes", n.cfg.Name).

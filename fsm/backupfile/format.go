@@ -18,7 +18,7 @@ import (
 )
 
 // backupMagic begins every backup file, and names the version of its format.
-const backupMagic = "parley backup 2\n"
+const backupMagic = "parley backup 3\n"
 
 // Header describes the state in a backup, and identifies the base of an incremental backup.
 type Header struct {
@@ -27,6 +27,17 @@ type Header struct {
 	Time     int64  // the state's clock, in Unix nanoseconds
 	Base     Sum    // checksum of the base backup; zero in a full backup
 	BaseTime int64  // Time of the base backup, to help people find its file
+	// AsOf is 0 unless the backup is stale, which means that its node reached no majority. Then it is the time, in
+	// Unix nanoseconds, up to which the state is known to be complete.
+	AsOf int64
+}
+
+// StaleAsOf returns AsOf in UTC, or the zero time if the backup is not stale.
+func (h Header) StaleAsOf() time.Time {
+	if h.AsOf == 0 {
+		return time.Time{}
+	}
+	return time.Unix(0, h.AsOf).UTC()
 }
 
 func (h Header) formatBaseTime() string {

@@ -22,7 +22,7 @@ type Writer struct {
 	err    error              // result of the last write; bufio.Writer repeats its first error
 }
 
-// NewWriter begins a backup of the state with the given [Header].Version, Index and Time. It is a full
+// NewWriter begins a backup of the state with the given [Header].Version, Index, Time and AsOf. It is a full
 // backup if base is zero, and otherwise an incremental one on top of base.
 func NewWriter(out io.Writer, head Header, base Summary) *Writer {
 	sum := sha256.New()

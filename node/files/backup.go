@@ -95,12 +95,13 @@ type exported struct {
 }
 
 // Export streams the referenced files to w for [Import]. It skips those in has, which the backup
-// already contains.
+// already contains. If ctx has recorded a stale read, a file that no reachable node has counts as lost.
 func (r *Replicator) Export(ctx context.Context, w io.Writer, referenced []parley.File, has []parley.FileID) error {
 	skip := make(map[parley.FileID]bool)
 	for _, id := range has {
 		skip[id] = true
 	}
+	stale := !parley.StaleReadsOf(ctx).AsOf().IsZero()
 	lines := json.NewEncoder(w)
 	for _, f := range referenced {
 		if skip[f.ID] {
@@ -108,7 +109,7 @@ func (r *Replicator) Export(ctx context.Context, w io.Writer, referenced []parle
 		}
 		found, content, err := r.open(ctx, f.ID, partSize)
 		switch {
-		case errors.Is(err, errLost):
+		case errors.Is(err, errLost), stale && parley.CodeOf(err) == parley.CodeNoQuorum:
 			err = lines.Encode(exported{f, true})
 		case err == nil:
 			if err = lines.Encode(exported{found, false}); err == nil {

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -99,4 +100,49 @@ func TestLastNodeCanBeRead(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+// The last node is restarted alone, lacks a file, and serves no stale reads to users.
+func TestLastNodeCanBeBackedUp(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, 3, harness.LongTimeoutFlags()...)
+	last := c.Nodes()[0]
+	harness.MustDo(t, harness.NewClient(t, c.Servers()...).Session(), parley.CreateUser{Name: "ann", Password: "a long password"})
+	web := harness.NewFileClient(t, client.Config{}, last, "ann:a long password")
+	web.Send(http.StatusOK, "", "ann", web.Upload("", "the runbook"))
+	harness.MustAdmin(t, last, "admin", "policy", "stale-reads", "0")
+	dir, file := t.TempDir(), filepath.Join(t.TempDir(), "backup")
+	harness.MustAdmin(t, last, "admin", "backup", file)
+	for _, n := range c.Nodes() {
+		n.Kill()
+	}
+	recorded := filepath.Join(last.Data, "last-backup")
+	if err := errors.Join(os.Remove(recorded), os.RemoveAll(filepath.Join(last.Data, "group-0", "files")), last.Start()); err != nil {
+		t.Fatal(err)
+	}
+
+	const mark = "the backup is possibly out of date"
+	harness.Eventually(t, func() error {
+		status, stdout, stderr := harness.RunAdmin(t, last, "admin", "backup", "--dir", dir, "--stale")
+		if status != 0 || !strings.Contains(stderr, mark) || !strings.Contains(stdout, "that no reachable node has") {
+			return fmt.Errorf("status %d: %s%s", status, stdout, stderr)
+		}
+		return nil
+	})
+	if status, _, stderr := harness.RunAdmin(t, last, "admin", "backup", file); status == 0 || !strings.Contains(stderr, "--stale") {
+		t.Errorf("without --stale: status %d: %s", status, stderr)
+	}
+	if _, stdout, _ := harness.RunAdmin(t, last, "admin", "backup", file, "--stale", "--json"); !strings.Contains(stdout, `"as_of":"`) {
+		t.Errorf("to a file: %s", stdout)
+	}
+	if _, err := os.Stat(recorded); err == nil {
+		t.Error("a stale backup counts for the age of backups")
+	}
+	for _, args := range [][]string{
+		{"backup", "verify", dir}, {"backup", "export", file, "--user", "ann"}, {"restore", dir, "--data", t.TempDir()},
+	} {
+		if status, _, stderr := harness.RunParley(t, args...); status != 0 || !strings.Contains(stderr, mark) {
+			t.Errorf("%v: status %d: %s", args, status, stderr)
+		}
+	}
 }

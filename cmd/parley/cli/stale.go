@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"time"
@@ -42,6 +43,15 @@ func (q *ClientCmd) warnIfStale() {
 	if asOf := q.staleReads.AsOf(); !asOf.IsZero() {
 		fmt.Fprintf(q.Stderr, "parley: read-only, as of %s: no node reaches a majority, and later messages may be missing\n",
 			formatAsOf(asOf, time.Now()))
+	}
+}
+
+// WarnIfStaleBackup writes a warning to w, unless asOf is zero. asOf is the time up to which a backup from a node
+// without a majority is complete.
+func WarnIfStaleBackup(w io.Writer, asOf time.Time) {
+	if !asOf.IsZero() {
+		fmt.Fprintf(w, "warning: the backup is possibly out of date, because its node reached no majority: "+
+			"it may lack what the cluster has acknowledged since %s UTC\n", asOf.UTC().Format(time.DateTime))
 	}
 }
 

@@ -31,7 +31,7 @@ func (v *server) sendBackup(w http.ResponseWriter, r *http.Request, audit *slog.
 	if err == nil || errors.Is(err, io.EOF) {
 		ctx, cancel := context.WithTimeout(r.Context(), adminapi.Timeout)
 		defer cancel()
-		err = v.backup(ctx, out, request)
+		err = v.backup(withBackupOptions(ctx, request.BackupOptions), out, request)
 	}
 	audit.Info("audit", "bytes", out.sent, "result", describeOutcome(err))
 	switch {
@@ -72,18 +72,27 @@ func (v *server) backup(ctx context.Context, w io.Writer, r adminapi.BackupReque
 	return errors.Join(parts.Close(), out.Flush())
 }
 
-func (v *server) getBackupOrigin(ctx context.Context, _ adminapi.None) (fsm.BackupOrigin, error) {
-	return v.node.BackupOrigin(ctx)
+func (v *server) getBackupOrigin(ctx context.Context, options adminapi.BackupOptions) (fsm.BackupOrigin, error) {
+	return v.node.BackupOrigin(withBackupOptions(ctx, options))
+}
+
+func withBackupOptions(ctx context.Context, options adminapi.BackupOptions) context.Context {
+	if options.AllowStale {
+		ctx, _ = parley.WithStale(ctx)
+	}
+	return ctx
 }
 
 // lastBackupFile is a file in the data directory whose modification time records the last complete
 // backup from this node.
 const lastBackupFile = "last-backup"
 
-func (v *server) recordBackup(_ context.Context, _ adminapi.None) (adminapi.BackupRecord, error) {
-	now := time.Now().UTC().Format(time.RFC3339)
-	err := os.WriteFile(filepath.Join(v.settings.Node.Dir, lastBackupFile), []byte(now+"\n"), 0o600)
-	return adminapi.BackupRecord{Files: v.node.NamedFiles(), Time: now}, err
+func (v *server) recordBackup(_ context.Context, stored adminapi.StoredBackup) (adminapi.BackupRecord, error) {
+	record := adminapi.BackupRecord{Files: v.node.NamedFiles(), Time: time.Now().UTC().Format(time.RFC3339)}
+	if stored.Stale {
+		return record, nil
+	}
+	return record, os.WriteFile(filepath.Join(v.settings.Node.Dir, lastBackupFile), []byte(record.Time+"\n"), 0o600)
 }
 
 // registerBackupMetric adds the metric for the age of backups.

@@ -39,14 +39,19 @@ replaced when the new backup is complete.
   parley admin backup before-upgrade.parley --files files
   parley admin backup - | ssh host 'cat > parley.backup'
 
-Images and other files of messages then need --files.`
+Images and other files of messages then need --files.
+
+A node that reaches no majority needs --stale. Its backup is marked as possibly out of date,
+and no older backup is deleted for it.`
 
 // backupCmd implements 'parley admin backup'.
 type backupCmd struct {
 	*adminCmd
 	dir, keep string // for a directory of backups
 	files     string // for a single backup
+	options   adminapi.BackupOptions
 	status    *cli.StatusLine
+	staleAsOf time.Time // of the backup that was received; see [backupfile.Header.StaleAsOf]
 }
 
 func (r *adminCmd) backupCmd() *cobra.Command {
@@ -62,7 +67,9 @@ func (r *adminCmd) backupCmd() *cobra.Command {
 	f.StringVar(&b.dir, "dir", "", "add a verified backup to this `directory`, and delete expired ones")
 	f.StringVar(&b.keep, "keep", "14d", "with --dir: `duration` that a restore can go back; 0 for none")
 	f.StringVar(&b.files, "files", "", "also copy the files of messages to this `directory`")
-	f.Lookup("dir").Annotations = map[string][]string{cli.CommandLineOnly: nil} // PARLEY_DIR is for 'parley dev'
+	f.BoolVar(&b.options.AllowStale, "stale", false, "if the node reaches no majority, back up what it has, marked as possibly out of date")
+	f.Lookup("stale").Annotations = map[string][]string{cli.CommandLineOnly: nil} // PARLEY_STALE is for reading
+	f.Lookup("dir").Annotations = map[string][]string{cli.CommandLineOnly: nil}   // PARLEY_DIR is for 'parley dev'
 	return cmd
 }
 
@@ -92,7 +99,18 @@ func (b *backupCmd) run(cmd *cobra.Command, args []string) error {
 	if err := b.toFile(cmd.Context(), args[0]); err != nil || !b.json {
 		return b.ReportJSON(b.json, err)
 	}
-	return cli.PrintJSON(b.Stdout, map[string]string{"backup": args[0]})
+	return cli.PrintJSON(b.Stdout, struct {
+		Path      string    `json:"backup"`
+		StaleAsOf time.Time `json:"as_of,omitzero"`
+	}{args[0], b.staleAsOf})
+}
+
+// suggestStale adds a hint to the error of a node that reaches no majority.
+func (b *backupCmd) suggestStale(err error) error {
+	if b.options.AllowStale || parley.CodeOf(err) != parley.CodeNoQuorum {
+		return err
+	}
+	return fmt.Errorf("%w; if the node runs without a majority, --stale backs up what it has", err)
 }
 
 // toFile writes a full backup to path, or to stdout if path is "-".
@@ -122,7 +140,7 @@ func (b *backupCmd) toFile(ctx context.Context, path string) error {
 func (b *backupCmd) receive(
 	ctx context.Context, out io.Writer, base backupfile.Summary, filesDir string,
 ) (lost files.Amount, err error) {
-	request := adminapi.BackupRequest{Summary: base}
+	request := adminapi.BackupRequest{Summary: base, BackupOptions: b.options}
 	if filesDir != "" {
 		request.Boundary = rand.Text()
 		if request.Has, err = files.List(filesDir); err != nil {
@@ -131,13 +149,14 @@ func (b *backupCmd) receive(
 	}
 	answer, err := adminapi.Backup.Open(ctx, b.client(), request)
 	if err != nil {
-		return lost, err
+		return lost, b.suggestStale(err)
 	}
 	defer answer.Close()
 	defer b.status.Clear()
 	in := io.TeeReader(answer, &byteCounter{status: b.status})
 	readState := func(state io.Reader) error {
-		_, err := backupfile.Read(io.TeeReader(state, out))
+		summary, err := backupfile.Read(io.TeeReader(state, out))
+		b.staleAsOf = summary.Head.StaleAsOf()
 		return err
 	}
 	var report files.Report
@@ -149,10 +168,20 @@ func (b *backupCmd) receive(
 	if err != nil {
 		return lost, fmt.Errorf("the backup is not complete, try again: %w", err)
 	}
+	b.status.Clear()
+	cli.WarnIfStaleBackup(b.Stderr, b.staleAsOf)
 	if report.Lost.Files > report.KnownLost.Files { // only once, or cron would send a mail for each backup
-		b.warn(fmt.Sprintf("the backup lacks %v that no node has", report.Lost))
+		b.warn("the backup lacks " + describeLostFiles(report.Lost, b.staleAsOf))
 	}
 	return report.Lost, nil
+}
+
+// describeLostFiles says which files a backup lacks. Those of a stale backup may still be on other nodes.
+func describeLostFiles(lost files.Amount, staleAsOf time.Time) string {
+	if staleAsOf.IsZero() {
+		return fmt.Sprintf("%v that no node has", lost)
+	}
+	return fmt.Sprintf("%v that no reachable node has", lost)
 }
 
 // byteCounter shows in a status line how many bytes have been written to it.
@@ -174,7 +203,7 @@ func (c *byteCounter) Write(p []byte) (int, error) {
 // confirm tells the node that a backup has been stored, so that it updates the metric for the age of
 // backups. It returns the amount of files that the cluster's messages have.
 func (b *backupCmd) confirm(ctx context.Context) files.Amount {
-	done, err := adminapi.RecordBackup.Call(ctx, b.client(), adminapi.None{})
+	done, err := adminapi.RecordBackup.Call(ctx, b.client(), adminapi.StoredBackup{Stale: !b.staleAsOf.IsZero()})
 	if err != nil {
 		b.warn("the backup is complete, but the node has not recorded its time: " + err.Error())
 	}
@@ -217,6 +246,7 @@ For a directory, it also warns of older backups that cannot be restored.`,
 				}
 			}
 			info, err := fsm.VerifyBackup(backup.Set, func(parley.Message) {})
+			cli.WarnIfStaleBackup(a.Stderr, info.StaleAsOf)
 			aboutFiles := ""
 			if err == nil {
 				aboutFiles, err = verifyFiles(a.Stderr, cmp.Or(dir, backup.Files), info.Files)

@@ -26,7 +26,8 @@ func (b *backupCmd) toDirectory(ctx context.Context) error {
 		Dir:  b.dir,
 		Keep: keep,
 		Origin: func() (fsm.BackupOrigin, error) {
-			return adminapi.GetBackupOrigin.Call(ctx, b.client(), adminapi.None{})
+			origin, err := adminapi.GetBackupOrigin.Call(ctx, b.client(), b.options)
+			return origin, b.suggestStale(err)
 		},
 		Fetch: func(w io.Writer, base backupfile.Summary, filesDir string) (files.Amount, error) {
 			return b.receive(ctx, w, base, filesDir)
@@ -55,8 +56,11 @@ func describeResult(r backupdir.Result) string {
 		kind = "full"
 	}
 	line := fmt.Sprintf("%s backup, verified: %s (%s)", kind, cli.Escape(r.Path), parley.FormatSize(r.Bytes))
+	if !r.StaleAsOf.IsZero() {
+		line += "; possibly out of date"
+	}
 	if r.LostFiles.Files > 0 {
-		line += fmt.Sprintf("; it lacks %v that no node has", r.LostFiles)
+		line += "; it lacks " + describeLostFiles(r.LostFiles, r.StaleAsOf)
 	}
 	if r.Deleted > 0 || r.DeletedFiles.Files > 0 {
 		line += fmt.Sprintf("; expired backups deleted: %d, with %v", r.Deleted, r.DeletedFiles)

@@ -108,6 +108,7 @@ func (e *exportCmd) run(args []string) error {
 	if err != nil {
 		return err
 	}
+	cli.WarnIfStaleBackup(e.Stderr, info.StaleAsOf)
 	for _, wanted := range []string{e.room, e.user} {
 		if wanted != "" && !matched && !info.Has(wanted) {
 			return fmt.Errorf("the backup has no %s: check the name, or take another backup", wanted)

@@ -45,15 +45,16 @@ type Job struct {
 type Result struct {
 	Path      string       `json:"backup"` // "" if no backup was stored
 	Full      bool         `json:"full"`
-	Bytes     int64        `json:"bytes"`      // size of the backup, without the files of messages
-	LostFiles files.Amount `json:"lost_files"` // that the backup lacks, because no node has them
+	Bytes     int64        `json:"bytes"`          // size of the backup, without the files of messages
+	LostFiles files.Amount `json:"lost_files"`     // that the backup lacks, because no node has them
+	StaleAsOf time.Time    `json:"as_of,omitzero"` // see [backupfile.Header.StaleAsOf]
 
 	Deleted      int          `json:"deleted_backups"`
 	DeletedFiles files.Amount `json:"deleted_files"`
 }
 
 // Run makes a backup, and verifies it with all that it is based on. The backup is incremental if there is
-// a recent and intact one to build on. After a full backup, Run deletes what has expired.
+// a recent and intact one to build on. After a full backup that is not stale, Run deletes what has expired.
 //
 // Run fails if another Job uses the directory, or if that has only backups of other clusters. After an
 // error, the result's Path says whether the backup was stored. If it was not, no backup was deleted.
@@ -80,17 +81,35 @@ func (j Job) Run(ctx context.Context) (r Result, err error) {
 		return r, fmt.Errorf("%s has the backups of another cluster, such as %s: give each cluster its own directory",
 			j.Dir, all[0].name())
 	}
+	if err := checkNotBehind(own, origin); err != nil {
+		return r, err
+	}
 	next := backup{number: 1, time: origin.Now, node: nodeTag(origin.Server)}
 	if len(all) > 0 {
 		next.number = all[len(all)-1].number + 1
 	}
-	if r, err = j.add(next, j.chooseBase(own, origin)); err != nil || !r.Full {
+	if r, err = j.add(next, j.chooseBase(own, origin)); err != nil || !r.Full || !r.StaleAsOf.IsZero() {
 		return r, err
 	}
 	if r.Deleted, r.DeletedFiles, err = j.prune(ctx, origin); err != nil {
 		return r, fmt.Errorf("%s is complete, but pruning failed: %w", r.Path, err)
 	}
 	return r, nil
+}
+
+// checkNotBehind refuses a stale backup with older data than an earlier one, because a restore takes the last
+// backup in the directory.
+func checkNotBehind(own []backup, origin fsm.BackupOrigin) error {
+	if !origin.Stale {
+		return nil
+	}
+	for _, b := range own {
+		if s, err := backupfile.Peek(b.path); err == nil && s.Head.Index > origin.Index {
+			return fmt.Errorf("no backup was made, because %s has newer data than this node, which reaches no majority: "+
+				"to save this node's data anyway, name a file or another directory", b.path)
+		}
+	}
+	return nil
 }
 
 // ownBackups returns the backups that a present or former node of the cluster has made.
@@ -174,14 +193,15 @@ func (j Job) add(b backup, on base) (Result, error) {
 		return Result{}, err
 	}
 	j.Progress("verifying the backup")
-	if _, err := fsm.VerifyBackup(append(on.set, part), func(parley.Message) {}); err != nil {
+	info, err := fsm.VerifyBackup(append(on.set, part), func(parley.Message) {})
+	if err != nil {
 		return Result{}, fmt.Errorf("the new backup cannot be restored, and was discarded: %w", err)
 	}
 	path := filepath.Join(j.Dir, b.name())
 	if err := disk.Rename(part, path); err != nil {
 		return Result{}, err
 	}
-	return Result{Path: path, Full: b.full, Bytes: size, LostFiles: lost}, nil
+	return Result{Path: path, Full: b.full, Bytes: size, LostFiles: lost, StaleAsOf: info.StaleAsOf}, nil
 }
 
 // scrubFiles quarantines damaged copies among the files of messages that were modified since a time.

@@ -46,7 +46,11 @@ func newCluster(t *testing.T, server string) *cluster {
 		Keep:   3 * day,
 		Origin: func() (fsm.BackupOrigin, error) { return c.origin, nil },
 		Fetch: func(w io.Writer, base backupfile.Summary, _ string) (files.Amount, error) {
-			return files.Amount{}, state.Backup(w, base, nil)
+			var staleAsOf time.Time
+			if c.origin.Stale {
+				staleAsOf = c.origin.Now
+			}
+			return files.Amount{}, state.Backup(w, base, staleAsOf, nil)
 		},
 		Progress: func(string) {},
 		Warn:     func(text string) { c.warnings += text + "\n" },
@@ -316,4 +320,21 @@ func TestFailedRunChangesNothing(t *testing.T) {
 	c.must(os.WriteFile(part, make([]byte, 1<<20), 0o600)) // as after a crash
 	c.backUpAfter(time.Hour)
 	c.want("1F 2F 3")
+}
+
+func TestStaleBackupNeitherDeletesNorHidesAnother(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, "aaaaaaaa")
+	c.job.Keep = 0
+	c.backUpAfter(0)
+	c.origin.Stale = true
+	if r := c.backUpAfter(day); !r.StaleAsOf.Equal(c.origin.Now) {
+		t.Errorf("the backup is marked with %v, want %v", r.StaleAsOf, c.origin.Now)
+	}
+	c.want("1F 2F")
+
+	c.origin.Index--
+	_, err := c.job.Run(t.Context())
+	wantError(t, err, "has newer data than this node")
+	c.want("1F 2F")
 }

@@ -106,6 +106,7 @@ func recoverCluster(a *cli.App, command string, cfg node.RecoverConfig) error {
 	cfg.Confirm = func(data node.RecoveredData) error {
 		fmt.Fprintf(a.Stderr, "The newest entry in %s is from %s. Later messages and changes are lost, also acknowledged ones.\n",
 			cli.Escape(source), data.Newest.UTC().Format("2006-01-02 15:04:05.000 UTC"))
+		cli.WarnIfStaleBackup(a.Stderr, data.StaleAsOf)
 		if data.Lost.Files > 0 {
 			fmt.Fprintf(a.Stderr, "Missing or damaged: %v. Their messages stay. --files names a directory that has them.\n", data.Lost)
 		}
