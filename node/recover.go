@@ -36,6 +36,7 @@ type RecoveredData struct {
 	Lost      files.Amount // the attachments that are missing
 	Issuer    string       // of single sign-on, even if that is off; "" if it was never set
 	StaleAsOf time.Time    // see [backupfile.Header.StaleAsOf]; zero without a backup
+	Access    AccessChange
 }
 
 // Recover makes a node the only member of a new generation of its cluster. It applies the whole log,
@@ -61,7 +62,11 @@ func Recover(cfg RecoverConfig) (previous string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if err := cfg.writeGeneration(next, d); err != nil {
+	data, err := cfg.writeGeneration(next, d)
+	if err == nil {
+		err = cfg.confirm(data, next, d)
+	}
+	if err != nil {
 		return "", errors.Join(err, next.Discard())
 	}
 	return previous, errors.Join(next.Commit(), next.ChownToOwner())
@@ -69,10 +74,10 @@ func Recover(cfg RecoverConfig) (previous string, err error) {
 
 // writeGeneration fills next with the state, the attachments and the Raft term of the new
 // generation. They come from the backup, or from the node's current data in d.
-func (cfg *RecoverConfig) writeGeneration(next, d *store.Dir) (err error) {
+func (cfg *RecoverConfig) writeGeneration(next, d *store.Dir) (data RecoveredData, err error) {
 	statePath, err := next.StatePath()
 	if err != nil {
-		return err
+		return data, err
 	}
 	var head backupfile.Header
 	if cfg.Backup != nil {
@@ -84,50 +89,69 @@ func (cfg *RecoverConfig) writeGeneration(next, d *store.Dir) (err error) {
 		}
 	}
 	if err != nil {
-		return err
+		return data, err
 	}
 	f, err := fsm.Open(fsm.Config{Dir: statePath, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
-		return err
+		return data, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	if cfg.Backup == nil {
 		if err := replay(f, d); err != nil {
-			return err
+			return data, err
 		}
 	}
 	if f.Applied() == 0 {
-		return fmt.Errorf("%s has no data of a cluster", cfg.Dir)
+		return data, fmt.Errorf("%s has no data of a cluster", cfg.Dir)
 	}
 	if cfg.Files != "" {
 		if _, err := files.Copy(next.FilesPath(), f.Files(), cfg.Files); err != nil {
-			return err
+			return data, err
 		}
 	}
 	// Reuse the attachments that the node already has, which may include some that the backup lacks.
 	found, err := files.Link(next.FilesPath(), f.Files(), d.FilesPath())
 	if err != nil {
-		return err
+		return data, err
 	}
-	if cfg.Confirm != nil {
-		data := RecoveredData{Newest: f.Now(), Lost: found.Lost, Issuer: f.SSOSettings().Provider.Issuer, StaleAsOf: head.StaleAsOf()}
-		if err := cfg.Confirm(data); err != nil {
-			return err
-		}
+	data = RecoveredData{Newest: f.Now(), Lost: found.Lost, Issuer: f.SSOSettings().Provider.Issuer, StaleAsOf: head.StaleAsOf()}
+	if data.Access.Before, err = f.AccessList(); err != nil {
+		return data, err
 	}
 	server := raft.Server{ID: raft.ServerID(next.Server), Address: raft.ServerAddress(cfg.Name)}
 	if err := f.BeginGeneration(server, cfg.Clock(), cfg.RevokeTokens); err != nil {
-		return err
+		return data, err
+	}
+	if data.Access.After, err = f.AccessList(); err != nil {
+		return data, err
 	}
 	list, _ := f.TrustedNodes()
 	if err := next.SetNodes(list); err != nil {
-		return err
+		return data, err
 	}
 	s, err := next.OpenStore(store.Config{Timeout: diskTimeout})
 	if err != nil {
-		return err
+		return data, err
 	}
-	return errors.Join(s.Stable().SetUint64([]byte("CurrentTerm"), 1), s.Close())
+	return data, errors.Join(s.Stable().SetUint64([]byte("CurrentTerm"), 1), s.Close())
+}
+
+// confirm calls cfg.Confirm, if that is set. It runs after writeGeneration, so that the replaced state and the
+// new one are not in memory together.
+func (cfg *RecoverConfig) confirm(data RecoveredData, next, d *store.Dir) error {
+	if cfg.Confirm == nil {
+		return nil
+	}
+	if cfg.Backup != nil {
+		statePath, err := next.StatePath()
+		if err != nil {
+			return err
+		}
+		if err := data.Access.compareWithReplaced(d, statePath+"-replaced"); err != nil {
+			return err
+		}
+	}
+	return cfg.Confirm(data)
 }
 
 // replay applies the log entries after the checkpoint.

@@ -8,8 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm/backupfile"
+	"github.com/parley-chat/parley/node/internal/store"
 )
 
 // TestRecover recovers a cluster twice from the same copy of a node's data. Each time, the new
@@ -166,4 +169,40 @@ func TestRestoreBackup(t *testing.T) {
 		}
 		c.kill(name)
 	}
+}
+
+// A restore is the last resort against an entry that crashes every node, so it must not crash on it too.
+func TestRestoreSurvivesAnEntryThatCannotBeApplied(t *testing.T) {
+	t.Parallel()
+	check := func(errs ...error) {
+		t.Helper()
+		if err := errors.Join(errs...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c := newCluster(t, 1, nil)
+	dir, path := filepath.Join(c.dir, "n1"), filepath.Join(t.TempDir(), "backup")
+	must(t, c.leader(), parley.CreateUser{Name: "ann"})
+	out, err := os.Create(path)
+	check(err)
+	check(c.leader().Backup(deadline(t, patience), out, backupfile.Summary{}, nil), out.Close())
+	c.stop("n1")
+
+	d, err := store.OpenDir(dir, "n1")
+	check(err)
+	s, err := d.OpenStore(store.Config{Timeout: diskTimeout})
+	check(err)
+	last, err := s.Log().LastIndex()
+	check(err)
+	malformed := &raft.Log{Index: last + 1, Term: 99, Type: raft.LogConfiguration, Data: []byte("not a configuration")}
+	check(s.Log().StoreLog(malformed), s.Close(), d.Close())
+
+	_, err = Recover(RecoverConfig{Dir: dir, Name: "n1", Backup: backupfile.Set{path}, Confirm: func(data RecoveredData) error {
+		if cause := data.Access.Unknown; cause == nil || !strings.Contains(cause.Error(), "of term 99") {
+			t.Errorf("the comparison has ended with %v", cause)
+		}
+		return nil
+	}})
+	check(err)
+	must(t, c.startAlone("n1"), parley.Send{To: "ann", Body: "restored"})
 }

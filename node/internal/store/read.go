@@ -32,6 +32,11 @@ func Read(path string, f func(*raft.Log)) error {
 	case !errors.Is(err, fs.ErrNotExist): // a copy of the directory may lack the lock file
 		return err
 	}
+	return d.ReadLog(f)
+}
+
+// ReadLog is [Read] for a directory that is open, and whose store is not.
+func (d *Dir) ReadLog(f func(*raft.Log)) error {
 	return readLog(filepath.Join(d.dataPath(), stableFile), f)
 }
 

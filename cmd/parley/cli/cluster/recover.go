@@ -47,7 +47,8 @@ lost. Then go on as after 'parley recover': with 'parley init', which keeps the 
 
 ` + cli.BackupArgsHelp + `
 
-Passwords, tokens and invitations are those of the backup.
+Passwords, tokens and invitations are those of the backup. If the data directory has newer
+data, the command names the users whom it enables again and the devices that it removes.
 
 On a terminal, the command asks before it changes anything. If the data directory has
 data, it stays there until you delete it.`
@@ -121,6 +122,10 @@ func recoverCluster(a *cli.App, command string, cfg node.RecoverConfig) error {
 		if cfg.Backup != nil && data.Issuer != "" {
 			fmt.Fprintln(a.Stderr, "Single sign-on will be off, because no backup has its secret. 'parley admin sso set' turns it on.")
 		}
+		if cfg.Backup != nil {
+			printRestoredUsers(a.Stderr, data.Access)
+		}
+		printDeviceChanges(a.Stderr, data.Access)
 		if !cli.IsTerminal(a.Stdin) {
 			return nil
 		}
