@@ -26,6 +26,7 @@ import (
 	"github.com/parley-chat/parley/transport"
 	"github.com/parley-chat/parley/transport/classic"
 	"github.com/parley-chat/parley/transport/framed"
+	"github.com/parley-chat/parley/transport/irc"
 	"github.com/parley-chat/parley/transport/rpc"
 	"github.com/parley-chat/parley/transport/web"
 	"github.com/parley-chat/parley/wire"
@@ -40,10 +41,6 @@ func (s *stage) serve() string {
 
 func (s *stage) serveAnonymous(anonymous func(address string) parley.Service, proxies ...netip.Prefix) string {
 	s.t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		s.t.Fatal(err)
-	}
 	calls := rpc.New(rpc.Config{Service: anonymous, Login: s.guard.Login, NodeID: "n1"})
 	pages := web.New(web.Config{Calls: calls, Login: s.guard.Login, Cluster: s.fake, Nodes: func() []string { return nil }})
 	protocols := append(pages.Protocols(),
@@ -51,14 +48,26 @@ func (s *stage) serveAnonymous(anonymous func(address string) parley.Service, pr
 		framed.New("n1", mux.ServerConfig{Service: anonymous, Login: s.guard.Login}).Protocol(),
 		classic.New(classic.Config{Service: anonymous, Login: s.guard.Login}).Protocol(),
 	)
+	s.t.Cleanup(func() {
+		pages.Close()
+		calls.Close()
+	})
+	return s.listen(protocols, proxies...)
+}
+
+// listen serves protocols until the test ends, and returns their address.
+func (s *stage) listen(protocols []transport.Protocol, proxies ...netip.Prefix) string {
+	s.t.Helper()
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		s.t.Fatal(err)
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { transport.New(transport.Config{Protocols: protocols, TrustedProxies: proxies}).Serve(ctx, ln) }) // the listener is ours
 	s.t.Cleanup(func() {
 		cancel()
 		wg.Wait()
-		pages.Close()
-		calls.Close()
 	})
 	return ln.Addr().String()
 }
@@ -457,5 +466,27 @@ func TestClassicTable(t *testing.T) {
 			}
 			nc.Close()
 		}
+	}
+}
+
+// IRC clients recognize a wrong password by the numeric 464. An unknown name must get the same answer.
+func TestClosedClusterTellsIRCClientsOfAWrongPassword(t *testing.T) {
+	s := newStage(t, closedPolicy, "ann")
+	server := s.listen([]transport.Protocol{irc.New(irc.Config{Service: s.guard.Anonymous, Login: s.guard.Login}).Protocol()})
+	logIn := func(nick string) string {
+		nc, err := net.Dial("tcp", server)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer nc.Close()
+		fmt.Fprintf(nc, "PASS only-a-guess\r\nNICK %s\r\nUSER u 0 * :u\r\n", nick)
+		answer, err := io.ReadAll(nc)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.ReplaceAll(string(answer), " "+nick, " NICK")
+	}
+	if known, unknown := logIn("bob"), logIn("zoe"); known != unknown || !strings.Contains(known, " 464 ") {
+		t.Errorf("a user gets:\n%sAn unknown name gets:\n%s", known, unknown)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/base64"
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -356,6 +357,8 @@ func (c *conn) logInByNick() (ok bool, err error) {
 		c.createdUser = true
 	case r.Code == parley.CodeNameTaken:
 		return c.refuseNick(user, secret, why)
+	case r.Code == parley.CodeInviteNeeded && secret != "": // a closed cluster does not say whether the name is taken
+		return c.refuseNick(user, secret, fmt.Errorf("%w; a new user needs an invitation", why))
 	case r.Code == parley.CodeBadName:
 		c.reply(c.numeric(errErroneusNickname, user, "Erroneous nickname: "+r.Err().Error()))
 		return false, nil
