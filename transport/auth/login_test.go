@@ -743,7 +743,7 @@ func TestUsersHashFirst(t *testing.T) {
 func TestUnknownNamesDelayNoUser(t *testing.T) {
 	f := newRateLimiter(Config{MaxWaiting: 64, MaxDelay: 1, Forget: time.Hour})
 	for i := range 6 * tableSize {
-		c := parley.Credentials{User: fmt.Sprint("nobody", i), Address: fmt.Sprint(i % 100)}
+		c := parley.Credentials{User: fmt.Sprint("nobody", i), Password: "a guess", Address: fmt.Sprint(i % 100)}
 		if leave, _, err := f.enter(t.Context(), c, false); err == nil {
 			leave(false)
 		}
@@ -810,6 +810,33 @@ func TestUncheckedTokenIsNoFailedLogin(t *testing.T) {
 		for attempt := range 30 {
 			if _, _, err := g.Login(ctx, who); parley.CodeOf(err) != parley.CodeNoQuorum {
 				t.Fatalf("attempt %d: %v", attempt, err)
+			}
+		}
+	})
+}
+
+// A wrong token or reset link does not delay a user's logins, so it must not delay those of an unknown name either.
+func TestDelayAfterWrongTokensDoesNotRevealNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStage(t, closedPolicy, "ann")
+		users := []string{"bob", "zoe"}
+		keepApart(s.guard.limiter, users, "first", "second")
+		for _, user := range users {
+			token, _ := parley.NewToken(user)
+			code, _ := parley.NewReset()
+			for range freeFailures + 1 {
+				reset := parley.Request{Command: parley.ResetPassword{User: user, Code: code, New: annsPassword}}
+				if got := s.reasonOf(s.guard.Anonymous("first"), reset); got != parley.ReasonBadResetLink {
+					t.Fatalf("a wrong reset link: %q", got)
+				}
+				if _, _, err := s.guard.Login(s.ctx, parley.Credentials{Token: token, Password: "ignored", Address: "first"}); err == nil {
+					t.Fatal("a wrong token was accepted")
+				}
+			}
+			began := time.Now()
+			_, _, err := s.guard.Login(s.ctx, parley.Credentials{User: user, Password: "only a guess", Address: "second"})
+			if delay := time.Since(began); err == nil || delay != 0 {
+				t.Errorf("the first guess for %s was delayed by %v: %v", user, delay, err)
 			}
 		}
 	})

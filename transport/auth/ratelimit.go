@@ -34,7 +34,7 @@ type rateLimiter struct {
 	began    time.Time
 
 	mu       sync.Mutex
-	counts   *[2 * tableSize]counters // the second half is for names that do not exist
+	counts   *[3 * tableSize]counters // three tables; see tableOf
 	pending  int                      // logins and new passwords that hold a slot
 	suspects int                      // suspect ones among them, which may hold only half of the slots
 }
@@ -79,7 +79,7 @@ var (
 func newRateLimiter(cfg Config) *rateLimiter {
 	return &rateLimiter{
 		maxDelay: cfg.MaxDelay, forget: cfg.Forget, max: cfg.MaxWaiting, seed: maphash.MakeSeed(),
-		began: time.Now(), counts: new([2 * tableSize]counters),
+		began: time.Now(), counts: new([3 * tableSize]counters),
 	}
 }
 
@@ -95,10 +95,9 @@ func (l *rateLimiter) now() time.Duration { return time.Since(l.began) }
 // If suspect is true, hashing this password must not delay the logins of known users; see hasher.
 func (l *rateLimiter) enter(ctx context.Context, c parley.Credentials, known bool) (leave func(ok bool), suspect bool, err error) {
 	keys := l.keys(c)
-	if !known { // keep made-up names apart, or they would collide with real users and delay them
-		keys.user += tableSize
-		keys.both += tableSize
-	}
+	table := tableOf(c, known)
+	keys.user += table
+	keys.both += table
 	l.mu.Lock()
 	now := l.now()
 	ofUser, ofAddress := l.delay(keys.user, now), l.delay(keys.address, now)
@@ -138,6 +137,21 @@ func (l *rateLimiter) enter(ctx context.Context, c parley.Credentials, known boo
 			WithReason(parley.ReasonLoginRateLimit)
 	}
 	return leave, suspect, nil
+}
+
+// tableOf returns the offset of the table that counts a login for its user's name.
+//
+// Made-up names have their own table, or they would collide with real users and delay them. Tokens and reset
+// links, which must not delay a user either, have a third one. If they shared the second, they would delay the
+// passwords of only those names that do not exist, and so reveal which do.
+func tableOf(c parley.Credentials, known bool) uint64 {
+	switch {
+	case known:
+		return 0
+	case c.Token == "" && c.Password != "":
+		return tableSize
+	}
+	return 2 * tableSize
 }
 
 // describeAddress returns an address as it appears in an error message.
