@@ -93,8 +93,6 @@ const auditNewUser = "user-create"
 func describeForAudit(c parley.Command) (what string, args []any) {
 	user := func() string { return fmt.Sprintf("%.80s", c.Key()) }
 	switch c := c.(type) {
-	case parley.CreateUser:
-		return auditNewUser, []any{"user", user(), "invitation", "none"}
 	case parley.StoreUser:
 		invitation := "none"
 		if usesLink(c) {

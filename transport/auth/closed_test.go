@@ -62,6 +62,13 @@ func TestLogNamesEachNewUser(t *testing.T) {
 	code, hash := parley.NewInvite()
 	s.must(s.root, parley.AddInvite{Hash: hash})
 	s.wantRefused(s.as["any"], parley.CreateUser{Name: "noise"}, parley.CodePasswordNeeded.Reason())
+	// The second command poses as a retry of the first, and so gets its answer.
+	session := parley.NewSessionID(1)
+	for _, c := range []parley.Command{parley.Send{To: "bob", Body: "hello"}, parley.CreateUser{Name: "forged"}} {
+		if r, err := parley.Do(s.ctx, s.as["ann"], parley.Request{Session: session, Seq: 1, Command: c}); err != nil || r.Err() != nil {
+			t.Fatalf("%T: %v, %v", c, r.Err(), err)
+		}
+	}
 	s.wantRefused(s.as["any"], parley.CreateUser{Name: "bob", Password: annsPassword, Invite: code}, parley.CodeNameTaken.Reason())
 	s.must(s.as["any"], parley.CreateUser{Name: "helpdesk", Password: annsPassword, Invite: code})
 	for range 2 {

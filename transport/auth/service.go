@@ -343,9 +343,6 @@ func (s *service) createUser(ctx context.Context, c parley.CreateUser) (parley.C
 	if refusal := s.limitCreation(); refusal.Code != parley.CodeOK {
 		return nil, refusal, nil
 	}
-	if c.Password == "" && c.Invite == "" {
-		return c, parley.Result{}, nil
-	}
 	hashed := parley.StoreUser{Name: c.Name}
 	var err error
 	if c.Invite != "" {
@@ -355,25 +352,35 @@ func (s *service) createUser(ctx context.Context, c parley.CreateUser) (parley.C
 		}
 	}
 	if c.Password == "" {
-		return hashed, parley.Result{}, nil
+		var refusal parley.Result
+		// What is passed on can reach the audit log, where a client must not be able to invent users.
+		if s.auth.cluster.Policy().Auth == parley.AuthRequired {
+			refusal, err = s.checkUser(ctx, hashed)
+		}
+		return hashed, refusal, err
 	}
 	if refusal := s.auth.checkPassword(c.Password); refusal.Code != parley.CodeOK {
 		return nil, refusal, nil
 	}
-	// A linearizable query makes this node catch up with the leader, so that the dry run below sees
-	// the current state. For that, the verifier only has to be non-empty.
-	if _, err := s.auth.cluster.Get(ctx, parley.GetPolicy{}); err != nil {
-		return nil, parley.Result{}, err
-	}
-	hashed.Verifier = "not hashed yet"
-	switch refusal := s.auth.cluster.CheckUser(parley.Request{Command: hashed, As: s.actor}); {
-	case !refusal.Code.IsAnswer():
-		return nil, parley.Result{}, refusal.Err()
-	case refusal.Code != parley.CodeOK:
-		return nil, refusal, nil
+	hashed.Verifier = "not hashed yet" // for the dry run, it only has to be non-empty
+	if refusal, err := s.checkUser(ctx, hashed); err != nil || refusal.Code != parley.CodeOK {
+		return nil, refusal, err
 	}
 	hashed.Verifier, err = s.hashPassword(ctx, c.Password)
 	return hashed, parley.Result{}, err
+}
+
+// checkUser is a dry run of a command that creates a user. It returns the refusal that the command would get, or CodeOK.
+func (s *service) checkUser(ctx context.Context, c parley.StoreUser) (parley.Result, error) {
+	// A linearizable query makes this node catch up with the leader, so that the dry run sees the current state.
+	if _, err := s.auth.cluster.Get(ctx, parley.GetPolicy{}); err != nil {
+		return parley.Result{}, err
+	}
+	refusal := s.auth.cluster.CheckUser(parley.Request{Command: c, As: s.actor})
+	if !refusal.Code.IsAnswer() {
+		return parley.Result{}, refusal.Err()
+	}
+	return refusal, nil
 }
 
 // admitDeletion refuses to delete the caller's own account unless the login used the password. Otherwise the
