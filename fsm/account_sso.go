@@ -204,6 +204,15 @@ func checkPerson(p parley.SSOPerson) reply {
 	return reply{}
 }
 
+// describeAddress returns a person's address for a notice, or "" if there is none. It marks an unverified
+// one, because a thief may have chosen that of the reader.
+func describeAddress(p parley.SSOPerson) string {
+	if p.Unverified {
+		return "a person with the unverified address " + p.Address
+	}
+	return p.Address
+}
+
 // admitPerson refuses the word of a provider that has been turned off or replaced since it was given.
 func (st *state) admitPerson(p parley.SSOPerson) reply {
 	switch s := st.sso.settings; {
@@ -261,7 +270,7 @@ func (c *vouchCmd) apply(st *state, from origin) reply {
 	case st.disabled[user]:
 		return refusedUserDisabled
 	case !st.sso.isLinked(user):
-		st.announceSSOIdentity(user, "is now", c.Person.Address)
+		st.announceSSOIdentity(user, "is now", describeAddress(c.Person))
 	}
 	st.linkPerson(user, c.Person, from.pos)
 	return reply{}
@@ -298,7 +307,7 @@ func (c *storeSSOIdentityCmd) apply(st *state, from origin) reply {
 	case st.sso.isLinked(c.User): // or who is about to leave could switch to the login of a colleague
 		return refusedUserAlreadyLinked
 	default:
-		st.announceSSOIdentity(c.User, "is now", c.Person.Address)
+		st.announceSSOIdentity(c.User, "is now", describeAddress(c.Person))
 	}
 	st.linkPerson(c.User, c.Person, from.pos)
 	return reply{}

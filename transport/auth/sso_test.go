@@ -129,6 +129,20 @@ func TestUnverifiedAddressClaimsAReservedUserOnlyIfAllowed(t *testing.T) {
 	s.enter(prove("2"), "", "ann")
 }
 
+// The thief of a password could otherwise make his link look like the owner's own.
+func TestNoticeOfALinkSaysThatItsAddressIsUnverified(t *testing.T) {
+	s := newSSOStage(t)
+	provider := s.fake.SSOSettings().Provider
+	provider.TrustEmail = true
+	s.must(s.root, parley.SetSSO{Provider: provider})
+	proof := s.proveLogin(oidcprovider.Login{UserInfo: oidcprovider.Claims{"sub": "thief", "email": "ann@example.org"}})
+	s.must(s.as["ann"], parley.LinkSSOIdentity{User: "ann", Proof: proof.Text})
+	r, err := parley.Ask(s.ctx, s.as["ann"], parley.Inbox{User: "ann"})
+	if err != nil || len(r.Messages) == 0 || !strings.Contains(r.Messages[len(r.Messages)-1].Body, "unverified address ann@example.org") {
+		t.Errorf("the messages are %+v, %v", r.Messages, err)
+	}
+}
+
 func TestOnlySSOLoginSetsTheFirstPassword(t *testing.T) {
 	s := newSSOStage(t)
 	proof := s.prove("1", "Carl@example.org")
