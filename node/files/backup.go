@@ -102,6 +102,9 @@ func (r *Replicator) Export(ctx context.Context, w io.Writer, referenced []parle
 		skip[id] = true
 	}
 	stale := !parley.StaleReadsOf(ctx).AsOf().IsZero()
+	isLost := func(err error) bool {
+		return errors.Is(err, errLost) || stale && parley.CodeOf(err) == parley.CodeNoQuorum
+	}
 	lines := json.NewEncoder(w)
 	for _, f := range referenced {
 		if skip[f.ID] {
@@ -109,11 +112,11 @@ func (r *Replicator) Export(ctx context.Context, w io.Writer, referenced []parle
 		}
 		found, content, err := r.open(ctx, f.ID, partSize)
 		switch {
-		case errors.Is(err, errLost), stale && parley.CodeOf(err) == parley.CodeNoQuorum:
+		case isLost(err):
 			err = lines.Encode(exported{f, true})
 		case err == nil:
 			if err = lines.Encode(exported{found, false}); err == nil {
-				err = copyOrPad(w, content)
+				err = copyOrPad(w, content, isLost)
 			}
 		}
 		if err != nil {
@@ -123,12 +126,12 @@ func (r *Replicator) Export(ctx context.Context, w io.Writer, referenced []parle
 	return nil
 }
 
-// copyOrPad copies a file to w. If all its copies turn out to be damaged halfway, zeros take the place
+// copyOrPad copies a file to w. If isLost accepts an error that occurs halfway, zeros take the place
 // of the rest. [Import] then rejects this file by its hash, and still gets the following ones.
 // The hash does not cover the preview, so a file whose damage is only there is saved without a usable one.
-func copyOrPad(w io.Writer, content *io.SectionReader) error {
+func copyOrPad(w io.Writer, content *io.SectionReader, isLost func(error) bool) error {
 	copied, err := io.Copy(w, content)
-	if !errors.Is(err, errLost) {
+	if !isLost(err) {
 		return err
 	}
 	zeros := make([]byte, blockSize)

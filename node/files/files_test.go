@@ -324,3 +324,22 @@ func TestAnAliasStandsForTheNewestUpload(t *testing.T) {
 		}
 	})
 }
+
+func TestStaleBackupSurvivesADamagedFile(t *testing.T) {
+	inWorld(t, 3, func(w *world) {
+		last := w.servers[0]
+		damaged, _ := w.attach(ofAnn(2 * partSize))
+		whole, _ := w.attach(ofAnn(10))
+		w.catchUp(last)
+		w.flip(last.dir, damaged, partSize)
+		w.without(w.servers[1:], func() {
+			ctx, reads := parley.WithStale(t.Context())
+			reads.Record(time.Now())
+			var sent bytes.Buffer
+			w.must(last.replicator.Export(ctx, &sent, []parley.File{damaged, whole}, nil))
+			if r, err := Import(filepath.Join(w.dir, "backup"), &sent); err != nil || r.Whole.Files != 1 || r.Lost.Files != 1 {
+				w.fail("copy: %+v, %v", r, err)
+			}
+		})
+	})
+}
