@@ -81,7 +81,7 @@ func (j Job) Run(ctx context.Context) (r Result, err error) {
 		return r, fmt.Errorf("%s has the backups of another cluster, such as %s: give each cluster its own directory",
 			j.Dir, all[0].name())
 	}
-	if err := checkNotBehind(own, origin); err != nil {
+	if err := checkNotBehind(all, origin); err != nil {
 		return r, err
 	}
 	next := backup{number: 1, time: origin.Now, node: nodeTag(origin.Server)}
@@ -98,12 +98,12 @@ func (j Job) Run(ctx context.Context) (r Result, err error) {
 }
 
 // checkNotBehind refuses a stale backup with older data than an earlier one, because a restore takes the last
-// backup in the directory.
-func checkNotBehind(own []backup, origin fsm.BackupOrigin) error {
+// backup in the directory. The backups of unknown nodes count too: those may have joined since this one was cut off.
+func checkNotBehind(all []backup, origin fsm.BackupOrigin) error {
 	if !origin.Stale {
 		return nil
 	}
-	for _, b := range own {
+	for _, b := range all {
 		if s, err := backupfile.Peek(b.path); err == nil && s.Head.Index > origin.Index {
 			return fmt.Errorf("no backup was made, because %s has newer data than this node, which reaches no majority: "+
 				"to save this node's data anyway, name a file or another directory", b.path)

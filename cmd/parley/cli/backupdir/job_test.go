@@ -338,3 +338,18 @@ func TestStaleBackupNeitherDeletesNorHidesAnother(t *testing.T) {
 	wantError(t, err, "has newer data than this node")
 	c.want("1F 2F")
 }
+
+// A node that was left behind by a restore does not know the nodes that have made backups since.
+func TestStaleBackupDoesNotHideThatOfAnUnknownNode(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, "aaaaaaaa")
+	own := c.backUpAfter(0).Path
+	newer := backup{number: 2, time: c.origin.Now, node: "bbbbbbbb", full: true}
+	if err := errors.Join(os.Rename(own, filepath.Join(c.job.Dir, newer.name())), os.WriteFile(own, nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	c.origin.Stale = true
+	c.origin.Index--
+	_, err := c.job.Run(t.Context())
+	wantError(t, err, newer.name()+" has newer data than this node")
+}
