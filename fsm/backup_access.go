@@ -16,6 +16,8 @@ type AccessList struct {
 	Time    time.Time      // of that entry
 	Users   []string       // the display names of the enabled users, sorted without regard to case
 	Devices []ListedDevice // sorted by user
+
+	incarnations map[string]parley.Incarnation // of Users
 }
 
 // ListedDevice is a device in an [AccessList].
@@ -27,7 +29,7 @@ type ListedDevice struct {
 
 // AccessList lists all enabled users and all devices. No entry may be applied meanwhile.
 func (f *FSM) AccessList() (AccessList, error) {
-	list := AccessList{Index: f.Applied(), Time: f.Now()}
+	list := AccessList{Index: f.Applied(), Time: f.Now(), incarnations: make(map[string]parley.Incarnation)}
 	for q := (parley.Users{}); ; {
 		page := f.listUsers(q)
 		if err := page.Err(); err != nil {
@@ -43,6 +45,11 @@ func (f *FSM) AccessList() (AccessList, error) {
 	defer f.mu.RUnlock()
 	st := f.st
 	list.Users = slices.DeleteFunc(list.Users, func(user string) bool { return st.disabled[name.Key(user)] })
+	for _, user := range list.Users {
+		if box := st.directory.get(name.Key(user)); box != nil {
+			list.incarnations[user] = box.incarnation
+		}
+	}
 	for _, user := range slices.Sorted(maps.Keys(st.profiles.devices)) {
 		for _, it := range st.profiles.of[user].deviceItems() {
 			device, _ := parley.ParseDevice(it.value) // it was valid when it was stored
@@ -52,21 +59,18 @@ func (f *FSM) AccessList() (AccessList, error) {
 	return list, nil
 }
 
-// UsersNotIn returns the enabled users of l who are disabled or missing in other.
+// UsersNotIn returns the enabled users of l who are disabled or missing in other. A later user of the same name is
+// somebody else.
 func (l AccessList) UsersNotIn(other AccessList) []string {
-	return subtract(l.Users, other.Users, name.Key)
+	return slices.DeleteFunc(slices.Clone(l.Users), func(user string) bool { return l.incarnations[user] == other.incarnations[user] })
 }
 
 // DevicesNotIn returns the devices of l that their owners do not have in other.
 func (l AccessList) DevicesNotIn(other AccessList) []ListedDevice {
-	return subtract(l.Devices, other.Devices, func(d ListedDevice) string { return name.Key(d.User) + " " + d.endpoint })
-}
-
-// subtract returns the elements of a whose key no element of b has.
-func subtract[T any](a, b []T, key func(T) string) []T {
-	inB := make(map[string]bool)
-	for _, element := range b {
-		inB[key(element)] = true
+	key := func(d ListedDevice) string { return name.Key(d.User) + " " + d.endpoint }
+	inOther := make(map[string]bool)
+	for _, d := range other.Devices {
+		inOther[key(d)] = true
 	}
-	return slices.DeleteFunc(slices.Clone(a), func(element T) bool { return inB[key(element)] })
+	return slices.DeleteFunc(slices.Clone(l.Devices), func(d ListedDevice) bool { return inOther[key(d)] })
 }

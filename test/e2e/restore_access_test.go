@@ -15,7 +15,7 @@ func TestRestoreNamesUsersAndDevices(t *testing.T) {
 	n := c.cluster.Nodes()[0]
 	c.admin("policy", "push-hosts", "127.0.0.1:1")
 	token := c.finish(n, c.begin(n, "ann"))
-	for _, user := range []string{"bob", "Carl", "dora"} {
+	for _, user := range []string{"bob", "Carl", "dora", "eve"} {
 		c.finish(n, c.begin(n, user))
 	}
 	addDevice := func(login, id string) {
@@ -28,6 +28,8 @@ func TestRestoreNamesUsersAndDevices(t *testing.T) {
 
 	c.admin("disable", "carl")
 	c.admin("delete", "dora")
+	c.admin("delete", "eve")
+	c.finish(n, c.begin(n, "eve")) // another user of the same name
 	addDevice(passwordOf("ann"), "phone")
 	c.call(n, token, "SetProfile", object{"user": "ann", "key": "device:thief", "value": ""}, "")
 	n.Kill() // so that these changes are only in the log
@@ -40,11 +42,11 @@ func TestRestoreNamesUsersAndDevices(t *testing.T) {
 		}
 		return report
 	}
-	c.wantText(restore(n.Data), "enabled again: Carl, dora\n",
+	c.wantText(restore(n.Data), "enabled again: Carl, dora, eve\n",
 		"add them again:\n  ann: phone at 127.0.0.1:1\nThese", "notified again:\n  ann: thief at")
 
 	other := t.TempDir()
-	c.wantText(restore(other, "--revoke-tokens"), "the data directory is empty", "enabled: ann, Carl, dora\n", "add them again:\n  ann: laptop at")
+	c.wantText(restore(other, "--revoke-tokens"), "the data directory is empty", "enabled: ann, Carl, dora, eve\n", "add them again:\n  ann: laptop at")
 
 	logs, _ := filepath.Glob(filepath.Join(other, "data-*", "raft.db"))
 	if err := os.WriteFile(logs[0], []byte("damaged"), 0o600); err != nil {
