@@ -13,7 +13,7 @@
 // Urgent messages and alerts do not wait for that. When one has changed, or a push service has answered for
 // one, it takes an early step, which does only what concerns them.
 //
-// It also notifies the devices of a user before a password reset removes them (reset.go). Only the
+// It also notifies the devices of a user before a password reset removes them (announce.go). Only the
 // warnings of a node that is cut off need no leader (cutoff.go).
 //
 // Delivery is at least once. Nothing is sent before its pending delivery is replicated, and that
