@@ -23,6 +23,8 @@ type loginState struct {
 	user    string        // of the first login; "" before it
 	ticket  parley.Secret // replaces the password at the next login; "" if there is none
 	renewAt time.Time     // when to get a new ticket
+
+	renewing bool // a login for a new ticket is under way
 }
 
 // renewAfter is how long a ticket is used before the client gets a new one. It is much shorter
@@ -99,7 +101,7 @@ func (m *manager) renewTicket(ctx context.Context, now time.Time) time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := &c.loginState
-	if l == nil || s.ticket == "" {
+	if l == nil || s.ticket == "" || s.renewing {
 		return time.Time{}
 	}
 	if now.Before(s.renewAt) {
@@ -107,15 +109,36 @@ func (m *manager) renewTicket(ctx context.Context, now time.Time) time.Time {
 	}
 	user := s.user
 	s.renewAt = now.Add(time.Minute) // when to retry if this attempt fails
+	s.renewing = true
 	m.closing.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, loginTimeout)
 		defer cancel()
 		if who, err := c.cfg.Credentials(ctx); err == nil && name.Same(who.User, user) {
 			_, _ = c.loginWith(ctx, l, user, who)
 		}
+		c.mu.Lock()
+		c.renewing = false
+		c.mu.Unlock()
 		c.notifyManager()
 	})
 	return s.renewAt
+}
+
+// errLoggingIn replaces a refusal for which logInAgain returns true, so that the request is retried.
+var errLoggingIn = parley.Errorf(parley.CodeOverloaded, "the cluster has revoked all tickets, and the client is logging in again").
+	WithReason(parley.ReasonTicketRevoked)
+
+// logInAgain has the ticket renewed at once, if a refusal says that the removal of a node has ended it. It reports
+// whether the request should be retried, which is not so if the client has no password that the cluster accepts.
+func (c *Client) logInAgain(refusal parley.Reason) bool {
+	if refusal != parley.ReasonTicketRevoked {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.renewAt = time.Time{}
+	c.notifyManager()
+	return c.ticket != ""
 }
 
 // do sends a command, unless the login was refused. Then the code is always CodeUnauthenticated.

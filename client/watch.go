@@ -43,6 +43,9 @@ func (c *Client) Watch(ctx context.Context, user string, after parley.MessageID)
 				}
 				after, try = max(after, m.ID), 0
 			}
+			if c.logInAgain(parley.ReasonOf(err)) {
+				err = errLoggingIn
+			}
 			watchCtx = parley.WithResumed(ctx)
 			if ctx.Err() == nil && (err == nil || parley.CodeOf(err).Retryable()) {
 				c.mu.Lock()

@@ -143,6 +143,7 @@ func (c *deleteUserCmd) apply(st *state, from origin) reply {
 	st.dropReset(c.Name)
 	st.dropLinksOf(c.Name)
 	st.dropSSOIdentity(c.Name)
+	st.removeDevices(c.Name, "the user was deleted", anyDevice)
 	st.leaveRooms(from.as, c.Name)
 	st.removeMailbox(box)
 	st.dropProfile(c.Name)

@@ -32,6 +32,8 @@ type link struct {
 	Hash    parley.Hash
 	Expires int64  // Unix nanoseconds, compared with state.now; 0 means never
 	Creator string // the folded name of an administrator; "" for root
+	Created int64  // Unix nanoseconds
+	Node    string // the name of the node at which it was made, which has seen its code
 }
 
 // invite is a stored invitation to register a user.
@@ -46,7 +48,9 @@ func inviteKey(id parley.TokenID) string {
 	return string(binary.BigEndian.AppendUint64([]byte(prefixInvite), uint64(id)))
 }
 
-func (l link) isValid() bool { return l.Expires >= 0 && len(l.Creator) <= maxName }
+func (l link) isValid() bool {
+	return l.Expires >= 0 && len(l.Creator) <= maxName && len(l.Node) <= maxNodeText
+}
 
 // inviteRecord loads an invitation from a checkpoint, and reports whether it is well-formed.
 func (v *verifier) inviteRecord(key, payload string) bool {
@@ -60,8 +64,8 @@ func (v *verifier) inviteRecord(key, payload string) bool {
 }
 
 // newLink returns a link that expires after lifetime nanoseconds, or never if that is 0.
-func (st *state) newLink(hash parley.Hash, lifetime int64, creator actor) link {
-	l := link{Hash: hash, Creator: strings.Clone(creator.name)}
+func (st *state) newLink(hash parley.Hash, lifetime int64, creator actor, node string) link {
+	l := link{Hash: hash, Creator: strings.Clone(creator.name), Created: st.now, Node: node}
 	if lifetime > 0 {
 		l.Expires = st.now + min(lifetime, math.MaxInt64-st.now)
 	}
@@ -95,12 +99,39 @@ func (st *state) dropInvites(match func(invite) bool) {
 	}
 }
 
+// dropLinks deletes the invitations and reset links that match.
+func (st *state) dropLinks(match func(link) bool) {
+	st.dropInvites(func(v invite) bool { return match(v.link) })
+	st.dropResets(func(r reset) bool { return match(r.link) })
+}
+
+// countLinks counts the unexpired invitations and reset links that match.
+func (st *state) countLinks(match func(link) bool) (invitations, resets int) {
+	for _, v := range st.invitations {
+		if match(v.link) && !expired(v.Expires, st.now) {
+			invitations++
+		}
+	}
+	for _, r := range st.resets {
+		if match(r.link) && !expired(r.Expires, st.now) {
+			resets++
+		}
+	}
+	return invitations, resets
+}
+
+func checkNodeName(node string) reply {
+	if len(node) > maxNodeText {
+		return refusedLinkOfRemovedNode
+	}
+	return reply{}
+}
+
 // dropLinksOf deletes the invitations and reset links that a user has made. Call it before the user
 // loses the role.
 func (st *state) dropLinksOf(user string) {
 	if st.administrators[user] {
-		st.dropInvites(func(v invite) bool { return v.Creator == user })
-		st.dropResets(func(r reset) bool { return r.Creator == user })
+		st.dropLinks(func(l link) bool { return l.Creator == user })
 	}
 }
 
@@ -119,10 +150,13 @@ func (c *addInviteCmd) check(actor) reply {
 	if c.Lifetime < 0 || c.Administrator && c.Uses > 1 {
 		return refusedBadInviteLimits
 	}
-	return reply{}
+	return checkNodeName(c.Node)
 }
 
 func (c *addInviteCmd) apply(st *state, from origin) reply {
+	if st.isOutsider(c.Node) {
+		return refusedLinkOfRemovedNode
+	}
 	st.dropInvites(func(v invite) bool { return expired(v.Expires, st.now) })
 	if from.as.kind != asRoot {
 		if rep := c.admitFromAdministrator(st, from.as.name); rep.refused() {
@@ -134,7 +168,7 @@ func (c *addInviteCmd) apply(st *state, from origin) reply {
 	} else if limit := uint64(st.policy.WithDefaults().Invites); st.invites >= limit {
 		return refusedTooManyInvites.withValue(limit)
 	}
-	v := invite{link: st.newLink(c.Hash, int64(c.Lifetime), from.as), Uses: c.Uses, Administrator: c.Administrator}
+	v := invite{link: st.newLink(c.Hash, int64(c.Lifetime), from.as, c.Node), Uses: c.Uses, Administrator: c.Administrator}
 	st.putInvite(v)
 	return reply{reason: reasonExpires, value: uint64(v.Expires)}
 }

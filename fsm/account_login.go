@@ -29,7 +29,8 @@ type login struct {
 	incarnation     parley.Incarnation
 	verifier        string // the password hash; "" or parley.NoPassword if the user has no password
 	passwordCreated int64  // when the current password was set, in Unix nanoseconds
-	passwordChanged uint64 // position of the command that set the current password
+	passwordChanged uint64 // position of the command that set the current password, or of a later lockout
+	lockedOut       uint64 // position of the latest lockout, or 0
 	firstPassword   uint64 // position of the command that set the first password
 	disabled        bool   // an administrator has disabled the user with parley.SetDisabled
 	disabledByRoot  bool   // root has done that, so only root can undo it
@@ -39,6 +40,9 @@ type login struct {
 
 func (l *login) hasPassword() bool { return l.verifier != "" && l.verifier != parley.NoPassword }
 
+// lockoutIndex returns the log index of the latest lockout, or 0.
+func (l *login) lockoutIndex() uint64 { return origin{pos: l.lockedOut}.index() }
+
 // loginKey returns the key in checkpoint.Records of a user's or a room's login.
 func loginKey(name string) string { return prefixLogin + name }
 
@@ -46,6 +50,7 @@ func (l *login) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(l.incarnation))
 	dst = binary.AppendUvarint(dst, l.passwordChanged)
 	dst = binary.AppendUvarint(dst, l.firstPassword)
+	dst = binary.AppendUvarint(dst, l.lockedOut)
 	dst = appendString(dst, l.verifier)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(l.passwordCreated))
 	dst = appendBool(dst, l.disabled)
@@ -83,6 +88,7 @@ func readLogin(payload string) (*login, bool) {
 		incarnation:     parley.Incarnation(r.uvarint()),
 		passwordChanged: r.uvarint(),
 		firstPassword:   r.uvarint(),
+		lockedOut:       r.uvarint(),
 		verifier:        r.string(maxVerifier),
 		passwordCreated: r.int64(),
 		disabled:        r.bool(),
@@ -228,7 +234,10 @@ func (st *state) saveLogin(user string, l login) {
 // storePasswordCmd sets or replaces the hash of a user's password.
 type storePasswordCmd struct{ parley.StorePassword }
 
-func (c *storePasswordCmd) check(actor) reply {
+func (c *storePasswordCmd) check(as actor) reply {
+	if c.LockOut && as.kind != asRoot { // or a user could drop the SSO identity by which 'parley admin sync' finds leavers
+		return refusedRootRequired
+	}
 	return cmp.Or(checkVerifier(c.Verifier), foldUserName(&c.User))
 }
 
@@ -244,10 +253,13 @@ func (c *storePasswordCmd) apply(st *state, from origin) reply {
 	switch {
 	case !ok:
 		return reply{code: parley.CodeNoSuchUser}
+	case c.LockOut: // whatever c.Was says, or a thief could prevent it by changing the password all the time
+		return lockout{user: c.User, cause: "root has replaced your password", verifier: c.Verifier}.apply(st, from)
 	case l.passwordChanged != c.Was: // another change of the password has won the race
 		return refusedLoginExpired
 	case c.Rehash && l.hasPassword():
-		l.verifier = c.Verifier
+		// It counts as new for parley.RevokeSince, because a stolen node can pass off any password as the same one.
+		l.verifier, l.passwordCreated = c.Verifier, st.now
 		st.putLogin(c.User, &l)
 	default:
 		st.changePassword(c.User, c.Verifier, from.pos)
@@ -261,7 +273,7 @@ func (st *state) changePassword(user, verifier string, pos uint64) {
 	l, _ := st.copyLogin(user)
 	if l.verifier == "" {
 		l.firstPassword = pos
-		st.dropDevices(user) // without a password, anybody could have added a device for notifications
+		st.removeDevices(user, "anybody could add devices until the account got a password", anyDevice)
 	}
 	if l.verifier == parley.NoPassword {
 		st.tellProfileChanged(user)
@@ -291,7 +303,7 @@ func (f *FSM) Account(name string) (a parley.Account, err error) {
 			_, a.Name = st.directory.names(user)
 		}
 		if r, ok := st.resets[key]; ok {
-			a.Reset = parley.Reset{Hash: r.Hash, Expires: timeOf(r.Expires), Begun: r.Begun, Announced: r.Announced}
+			a.Reset = parley.Reset{Hash: r.Hash, Expires: timeOf(r.Expires), Begun: r.Begun, Announced: st.isResetAnnounced(key)}
 		}
 		a.SSOAddress, a.SSOCredential = st.sso.identities[key].Address, st.sso.credential(key)
 		if st.sso.isLinked(key) {
@@ -324,6 +336,7 @@ func fillAccount(a *parley.Account, payload string) error {
 	}
 	a.Verifier = l.verifier
 	a.Changed = l.passwordChanged
+	a.LockedOut = l.lockoutIndex()
 	a.Protected = parley.MessageID(l.firstPassword)
 	a.Disabled = l.disabled
 	a.DisabledByRoot = l.disabledByRoot

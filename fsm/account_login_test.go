@@ -43,6 +43,8 @@ func (s *script) account(w []string) parley.Command {
 		return c
 	case "password": // arguments: USER VERIFIER WAS [rehash]
 		return parley.StorePassword{User: w[1], Verifier: w[2], Was: s.credential(w[3]), Rehash: len(w) > 4}
+	case "lockout": // arguments: USER VERIFIER
+		return parley.StorePassword{User: w[1], Verifier: w[2], LockOut: true}
 	case "token", "urgenttoken": // arguments: USER HASH SCOPE UNTIL [ROOM]
 		return parley.AddToken{User: w[1], Token: parley.Token{
 			Hash:    hash(w[2]),
@@ -144,15 +146,20 @@ func (s *script) accounts() string {
 	return b.String()
 }
 
-// announceResets reports, as a leader does, that the devices of all begun resets have been notified.
-func (s *script) announceResets() string {
+// announce lists the pending announcements, and reports, as a leader does, that they have been delivered.
+func (s *script) announce() string {
 	var out strings.Builder
-	for _, r := range s.f.BegunResets() {
-		var b Batch
-		b.AddProgress(NotificationProgress{Resets: []AnnouncedReset{r.AnnouncedReset}})
-		fmt.Fprintf(&out, "%d devices of %s, link from %s: %s", len(r.Devices), r.Name, r.Creator, s.apply(&b))
+	var progress NotificationProgress
+	for _, a := range s.f.Announcements() {
+		fmt.Fprintf(&out, "%s of %s: %s\n", a.Device.Key, a.User, a.Text)
+		progress.Announced = append(progress.Announced, a.Done())
 	}
-	return out.String()
+	if len(progress.Announced) == 0 {
+		return ""
+	}
+	var b Batch
+	b.AddProgress(progress)
+	return out.String() + s.apply(&b)
 }
 
 // TestRevisionChanges checks that every command which can invalidate a login changes FSM.Revision.

@@ -81,14 +81,14 @@ func (c *setTicketKeyCmd) apply(st *state, _ origin) reply {
 	return reply{}
 }
 
-// putTicketKey stores the key for login tickets, or deletes it if key is empty.
+// putTicketKey stores the key for login tickets, or deletes it if key is empty. The logins by ticket end.
 func (st *state) putTicketKey(key string) {
-	st.ticketKey = key
-	st.setRecord(keyTicketKey, key)
+	st.ticketKey, st.ticketKeyID = key, parley.TicketKeyID(key)
+	st.setAccountRecord(keyTicketKey, key)
 }
 
 func (c *contents) ticketKeyRecord(payload string) bool {
-	c.ticketKey = payload
+	c.ticketKey, c.ticketKeyID = payload, parley.TicketKeyID(payload)
 	return len(payload) <= maxNodeText
 }
 

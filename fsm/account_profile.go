@@ -189,8 +189,9 @@ type setProfileCmd struct {
 	parley.SetProfile
 	// DeviceHost is the host of the push endpoint, if the item is a device. The leader parses the
 	// URL, because parsers differ between versions of Go.
-	DeviceHost string
-	DeviceTLS  bool `cbor:",omitzero"` // the endpoint is an https URL
+	DeviceHost      string
+	DeviceTLS       bool `cbor:",omitzero"` // the endpoint is an https URL
+	DeviceIsBrowser bool `cbor:",omitzero"`
 }
 
 func (c *setProfileCmd) item() profileItem { return profileItem{key: c.Item, value: c.Value} }
@@ -209,7 +210,7 @@ func (c *setProfileCmd) check(actor) reply {
 		if !ok {
 			return refusedBadDevice
 		}
-		c.DeviceHost, c.DeviceTLS = device.Host(), device.UsesTLS()
+		c.DeviceHost, c.DeviceTLS, c.DeviceIsBrowser = device.Host(), device.UsesTLS(), device.IsBrowser()
 	case c.Item == parley.ItemQuiet:
 		if _, ok := parley.ParseQuietHours(c.Value); !ok {
 			return refusedBadQuietHours
@@ -236,9 +237,15 @@ func (c *setProfileCmd) apply(st *state, from origin) reply {
 	case st.profiles.space+growth > quota:
 		return refusedAllProfilesFull.withValue(quota)
 	}
-	if c.item().isDevice() && c.Value != "" {
+	switch old := p.item(c.Item); {
+	case c.item().isDevice() && c.Value != "":
+		if old.value != c.Value {
+			st.announceNewDevice(c.User, c.Item, c.DeviceHost)
+		}
 		st.putDevice(c.User, c.item(), c.deviceState(st, from))
-	} else {
+	case old.device != nil:
+		st.removeDevice(c.User, old, "somebody who is logged in as that user has removed it")
+	default:
 		st.putItem(c.User, c.item())
 	}
 	return reply{}
@@ -247,7 +254,7 @@ func (c *setProfileCmd) apply(st *state, from origin) reply {
 // deviceState returns the state of the device that the command stores. A device that is stored again
 // unchanged keeps its state: that does not show that it works.
 func (c *setProfileCmd) deviceState(st *state, from origin) deviceState {
-	d := deviceState{Host: c.DeviceHost, Added: from.pos, Created: st.now}
+	d := deviceState{Host: c.DeviceHost, Browser: c.DeviceIsBrowser, Added: from.pos, Created: st.now}
 	if old := st.profiles.of[c.User].item(c.Item); old.value == c.Value {
 		d = *old.device
 	}
@@ -270,6 +277,8 @@ func (c *setProfileCmd) admitDevice(st *state) reply {
 		return refusedDeviceNeedsTLS
 	case st.profiles.devices[c.User] >= maxDevices && st.profiles.of[c.User].get(c.Item) == "":
 		return refusedTooManyDevices.withValue(maxDevices)
+	case len(st.announcements) >= maxAnnouncedUsers && len(st.announcements[c.User]) > 0:
+		return refusedTooManyAnnouncements.withValue(maxAnnouncedUsers)
 	}
 	return reply{}
 }

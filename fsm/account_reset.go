@@ -9,10 +9,10 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 )
 
-// reset is a stored link that sets a user's password. The flags are those of [parley.Reset].
+// reset is a stored link that sets a user's password.
 type reset struct {
 	link
-	Begun, Announced bool
+	Begun bool // as in parley.Reset
 }
 
 // resetRecord loads a reset link from a checkpoint, and reports whether it is well-formed.
@@ -49,7 +49,7 @@ func (st *state) dropResets(match func(reset) bool) {
 }
 
 // A reset link is used in three steps, so that the user's devices hear of it while they still exist:
-// beginResetCmd, the leader's AnnouncedReset, and finishResetCmd. See ADR 120.
+// beginResetCmd, the leader's Announced, and finishResetCmd. See ADR 120.
 
 // begunResetLifetime is how long a link works once it has been presented. The devices are notified only then,
 // so its holder must not be able to finish days later, when the user has other devices or has forgotten it.
@@ -62,7 +62,7 @@ func (c *addResetCmd) check(actor) reply {
 	if c.Lifetime <= 0 || c.Lifetime > parley.MaxResetLifetime {
 		return refusedBadResetLifetime
 	}
-	return foldUserName(&c.User)
+	return cmp.Or(checkNodeName(c.Node), foldUserName(&c.User))
 }
 
 func (c *addResetCmd) apply(st *state, from origin) reply {
@@ -76,12 +76,14 @@ func (c *addResetCmd) apply(st *state, from origin) reply {
 	switch {
 	case st.directory.get(c.User) == nil:
 		return reply{code: parley.CodeNoSuchUser}
+	case st.isOutsider(c.Node):
+		return refusedLinkOfRemovedNode
 	case st.administrators[c.User]:
 		return refusedTargetIsAdministrator
 	case made >= maxLinksOfAdministrator && from.as.kind != asRoot:
 		return refusedTooManyResetLinks.withValue(maxLinksOfAdministrator)
 	}
-	r := reset{link: st.newLink(c.Hash, int64(c.Lifetime), from.as)}
+	r := reset{link: st.newLink(c.Hash, int64(c.Lifetime), from.as, c.Node)}
 	st.putReset(c.User, r)
 	st.postNotice(notice{to: c.User, text: fmt.Sprintf("A link that resets your password was made by %s. "+
 		"If you have not asked for it, change your password: that ends the link.", st.creatorOf(r.link))})
@@ -105,23 +107,16 @@ func (c *beginResetCmd) apply(st *state, _ origin) reply {
 	}
 	if !r.Begun {
 		r.Begun, r.Expires = true, min(r.Expires, st.now+int64(begunResetLifetime))
-		r.Announced = !st.notificationsOn() || st.profiles.devices[c.User] == 0
 		st.putReset(c.User, r)
+		st.announce(c.User, AnnounceReset, fmt.Sprintf("Somebody uses a link from %s to set a new password for %s. "+
+			"This device is about to be logged out.", st.creatorOf(r.link), st.displayName(c.User, c.User)))
 	}
 	return reply{}
 }
 
-// AnnouncedReset says that the leader has notified a user's devices of a reset, or has given up.
-type AnnouncedReset struct {
-	User string         // case-folded
-	Link parley.TokenID // the report has no effect if another link has replaced this one
-}
-
-func (a AnnouncedReset) apply(st *state) {
-	if r := st.resets[a.User]; r.Begun && r.Hash.ID() == a.Link {
-		r.Announced = true
-		st.putReset(a.User, r)
-	}
+// isResetAnnounced reports whether a user's reset link has been presented, and no device waits to hear of that.
+func (st *state) isResetAnnounced(user string) bool {
+	return st.resets[user].Begun && len(st.announcements.devicesAwaiting(user, AnnounceReset)) == 0
 }
 
 // finishResetCmd sets the new password, and ends all logins of the user.
@@ -133,44 +128,9 @@ func (c *finishResetCmd) check(actor) reply {
 
 func (c *finishResetCmd) apply(st *state, from origin) reply {
 	r := st.resets[c.User]
-	if !r.opensWith(c.Hash, st.now) || !r.Announced {
+	if !r.opensWith(c.Hash, st.now) || !st.isResetAnnounced(c.User) {
 		return refusedBadResetLink
 	}
-	// The account may have been stolen, so no token and no device is trusted. Webhooks stay, as for a
-	// disabled user, so that no alert is lost.
-	st.removeTokens(c.User, func(t token) bool { return !t.isWebhook() })
-	st.dropDevices(c.User)
-	st.changePassword(c.User, c.Verifier, from.pos)
-	st.postNotice(notice{to: c.User, text: fmt.Sprintf("Your password was reset with a link from %s. "+
-		"All your logins and tokens have ended, except webhooks. Add your devices again, or you will miss urgent messages.",
-		st.creatorOf(r.link))})
-	if st.sso.isLinked(c.User) {
-		st.announceSSOIdentity(c.User, "stays", st.sso.identities[c.User].Address)
-	}
-	return reply{}
-}
-
-// BegunReset is a password reset that waits until the leader has notified the user's devices.
-type BegunReset struct {
-	AnnouncedReset        // the report that lets it go on
-	Name           string // the user's display name
-	Creator        string // who has made the link, for people
-	Devices        []Item // the profile items that register the user's devices
-}
-
-// BegunResets returns the resets that wait for the leader, in no particular order.
-func (f *FSM) BegunResets() (all []BegunReset) {
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	for user, r := range f.st.resets {
-		if r.Begun && !r.Announced {
-			all = append(all, BegunReset{
-				AnnouncedReset: AnnouncedReset{User: user, Link: r.Hash.ID()},
-				Name:           f.st.displayName(user, user),
-				Creator:        f.st.creatorOf(r.link),
-				Devices:        f.st.profiles.of[user].devices(),
-			})
-		}
-	}
-	return all
+	cause := "your password was reset with a link from " + st.creatorOf(r.link)
+	return lockout{user: c.User, cause: cause, verifier: c.Verifier, keepsWebhooks: true}.apply(st, from)
 }

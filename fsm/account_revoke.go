@@ -30,24 +30,23 @@ func (c *revokeSinceCmd) apply(st *state, from origin) reply {
 		return reply{}
 	}
 	st.putSSOSettings(turnedOff(st.sso.settings))
-	st.dropInvites(func(v invite) bool { return v.Creator != "" })
-	st.dropResets(func(r reset) bool { return r.Creator != "" })
+	st.dropLinks(func(l link) bool { return l.Creator != "" || search.includes(l.Created) })
 	for _, found := range search.sorted() {
 		if isRoom(found.Name) {
 			st.removeWebhooks(found.Name, search.hasToken)
 			continue
 		}
 		st.removeTokens(found.Name, func(t token) bool { return search.hasToken(t) && !t.isWebhook() })
-		for _, it := range slices.Clone(st.profiles.of[found.Name].deviceItems()) {
-			if search.includes(it.device.Created) {
-				st.dropItem(found.Name, it.key)
-			}
+		st.removeDevices(found.Name, "root has removed all recent devices after a break-in", search.hasDevice)
+		if found.SSOIdentity {
+			st.unlinkSSOIdentity(found.Name)
 		}
 		if found.Password {
 			st.changePassword(found.Name, parley.NoPassword, from.pos)
 		}
-		st.postNotice(notice{to: found.Name, text: "After a break-in, root has ended all passwords, tokens and devices that were made since " +
-			c.Since.UTC().Format(time.DateTime) + " UTC, and some were yours. Check your devices, or you may miss urgent messages."})
+		st.postNotice(notice{to: found.Name, text: "After a break-in, root has ended all passwords, tokens, devices " +
+			"and SSO identities that were made since " + c.Since.UTC().Format(time.DateTime) + " UTC, and some were yours. " +
+			"Check your devices, or you may miss urgent messages."})
 	}
 	return reply{}
 }
@@ -58,6 +57,9 @@ type NewCredentials struct {
 	Password bool   `json:"password"`
 	Tokens   int    `json:"tokens"` // of a room: its webhooks, which do not count for their creators
 	Devices  int    `json:"devices"`
+
+	SSOIdentity bool   `json:"sso_identity"`          // or a reservation for one
+	SSOAddress  string `json:"sso_address,omitempty"` // of that identity
 
 	Labels []string `json:"labels,omitempty"` // of a room's webhooks
 }
@@ -100,9 +102,16 @@ func (st *state) searchCredentials(since time.Time) *credentialSearch {
 	}
 	for user := range st.profiles.devices {
 		for _, it := range st.profiles.of[user].deviceItems() {
-			if s.includes(it.device.Created) {
+			if s.hasDevice(it.device) {
 				s.found[user] = NewCredentials{Name: user, Devices: s.found[user].Devices + 1}
 			}
+		}
+	}
+	for user, identity := range st.sso.identities {
+		if s.includes(identity.Created) {
+			found := s.found[user]
+			found.Name, found.SSOIdentity, found.SSOAddress = user, true, identity.Address
+			s.found[user] = found
 		}
 	}
 	return s
@@ -111,6 +120,8 @@ func (st *state) searchCredentials(since time.Time) *credentialSearch {
 func (s *credentialSearch) includes(created int64) bool { return created >= s.since }
 
 func (s *credentialSearch) hasToken(t token) bool { return s.includes(t.created) }
+
+func (s *credentialSearch) hasDevice(d *deviceState) bool { return s.includes(d.Created) }
 
 // readLogins searches the current login of each user and room.
 func (s *credentialSearch) readLogins(tx *bbolt.Tx) error {

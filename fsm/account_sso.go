@@ -35,8 +35,10 @@ type person struct{ Issuer, Subject string }
 type ssoIdentity struct {
 	Person  person // zero while the user is only reserved for the address
 	Address string // for 'parley admin sync'; "" if the provider has sent none that counts
-	Pos     uint64 // position of the command that set the person
-	Created int64  // time of that command, in Unix nanoseconds
+	Pos     uint64 // position of the command that set the person; a lockout advances it
+	Created int64  // when the person was set or the user was reserved, in Unix nanoseconds
+
+	ByPassword bool // whoever knew the user's password has linked it
 }
 
 func (l ssoIdentity) isReservation() bool { return l.Person == person{} }
@@ -118,6 +120,15 @@ func (st *state) dropSSOIdentity(user string) bool {
 	ok := st.sso.remove(user)
 	if ok {
 		st.setAccountRecord(prefixSSOIdentity+user, "")
+	}
+	return ok
+}
+
+// unlinkSSOIdentity is dropSSOIdentity for a user who stays, and whose clients must hear of it.
+func (st *state) unlinkSSOIdentity(user string) bool {
+	ok := st.dropSSOIdentity(user)
+	if ok {
+		st.tellProfileChanged(user)
 	}
 	return ok
 }
@@ -225,25 +236,31 @@ func (st *state) admitPerson(p parley.SSOPerson) reply {
 }
 
 // linkPerson links a user to a person, or updates their identity's address. A person without a verified
-// address keeps the previous one.
-func (st *state) linkPerson(user string, p parley.SSOPerson, pos uint64) {
+// address keeps the previous one. from has an actor only if the user has logged in with the password.
+func (st *state) linkPerson(user string, p parley.SSOPerson, from origin) {
 	l := st.sso.identities[user]
 	l.Address = cmp.Or(p.Address, l.Address)
 	if who := st.sso.identify(p); l.Person != who {
-		l.Person, l.Pos, l.Created = who, pos, st.now
+		l.Person, l.Pos, l.Created = who, from.pos, st.now
+		l.ByPassword = from.as.kind == asUser
 		st.tellProfileChanged(user)
 	}
 	st.putSSOIdentity(user, l)
 	if st.login(user) == nil {
-		st.changePassword(user, parley.NoPassword, pos)
+		st.changePassword(user, parley.NoPassword, from.pos)
 	}
 }
 
-// announceSSOIdentity tells a user of their SSO identity. It outlasts a new password, so the thief of a password
-// could otherwise keep the account unnoticed. verb is "is now" or "stays".
-func (st *state) announceSSOIdentity(user, verb, address string) {
-	st.postNotice(notice{to: user, text: "Your account " + verb + " linked to the SSO identity of " +
-		cmp.Or(address, "a person without a verified address") + ". If that is not you, tell an administrator."})
+// announceSSOIdentity tells a user of a new SSO identity. It outlasts a change of the password, so the thief
+// of a password could otherwise keep the account unnoticed.
+func (st *state) announceSSOIdentity(user, address string) {
+	text := "Your account is now linked to " + describeSSOIdentity(address) + ". If that is not you, tell an administrator."
+	st.postNotice(notice{to: user, text: text})
+	st.announce(user, AnnounceSSOIdentity, text)
+}
+
+func describeSSOIdentity(address string) string {
+	return "the SSO identity of " + cmp.Or(address, "a person without a verified address")
 }
 
 // vouchCmd finds or creates the user of a person.
@@ -269,10 +286,12 @@ func (c *vouchCmd) apply(st *state, from origin) reply {
 		return c.createUser(st, from.pos)
 	case st.disabled[user]:
 		return refusedUserDisabled
+	case st.login(user) != nil && c.Person.Index < st.login(user).lockoutIndex():
+		return refusedBadSSOProof
 	case !st.sso.isLinked(user):
-		st.announceSSOIdentity(user, "is now", describeAddress(c.Person))
+		st.announceSSOIdentity(user, describeAddress(c.Person))
 	}
-	st.linkPerson(user, c.Person, from.pos)
+	st.linkPerson(user, c.Person, from)
 	return reply{}
 }
 
@@ -285,7 +304,7 @@ func (c *vouchCmd) createUser(st *state, pos uint64) reply {
 		return rep
 	}
 	st.addMailbox(c.NewUser, c.DisplayName, parley.Incarnation(pos))
-	st.linkPerson(c.NewUser, c.Person, pos)
+	st.linkPerson(c.NewUser, c.Person, origin{pos: pos})
 	return reply{}
 }
 
@@ -307,9 +326,9 @@ func (c *storeSSOIdentityCmd) apply(st *state, from origin) reply {
 	case st.sso.isLinked(c.User): // or who is about to leave could switch to the login of a colleague
 		return refusedUserAlreadyLinked
 	default:
-		st.announceSSOIdentity(c.User, "is now", describeAddress(c.Person))
+		st.announceSSOIdentity(c.User, describeAddress(c.Person))
 	}
-	st.linkPerson(c.User, c.Person, from.pos)
+	st.linkPerson(c.User, c.Person, from)
 	return reply{}
 }
 
@@ -334,7 +353,7 @@ func (c *setSSOAddressCmd) apply(st *state, _ origin) reply {
 			return refusedAddressAlreadyLinked
 		}
 	}
-	var l ssoIdentity
+	l := ssoIdentity{Created: st.now}
 	if st.sso.isLinked(c.User) {
 		l = st.sso.identities[c.User]
 	}
@@ -352,10 +371,9 @@ func (c *unlinkSSOIdentityCmd) apply(st *state, _ origin) reply {
 	if st.directory.get(c.User) == nil {
 		return reply{code: parley.CodeNoSuchUser}
 	}
-	if !st.dropSSOIdentity(c.User) {
+	if !st.unlinkSSOIdentity(c.User) {
 		return refusedNotLinked
 	}
-	st.tellProfileChanged(c.User)
 	return reply{}
 }
 
@@ -391,7 +409,7 @@ type SSOIdentity struct {
 	User     string    // the display name
 	Subject  string    // the person's "sub"; "" if the user is only reserved
 	Address  string    // from [parley.FoldAddress]; "" if there is none
-	Created  time.Time // when the person was linked; zero if the user is only reserved
+	Created  time.Time // when the person was linked, or the user was reserved
 	Disabled bool
 }
 

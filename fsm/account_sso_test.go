@@ -90,6 +90,7 @@ func TestRevokeSinceEndsWhatItLists(t *testing.T) {
 		}
 		l.must(root, parley.RevokeSince{Since: since})
 		want[2].Name = "old"
+		want[1].SSOIdentity, want[1].SSOAddress = true, "ann@example.org"
 		if got, err := l.f.CredentialsSince(epoch); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("checkpoint %d: there remain %+v, %v; want %+v", checkpointAt, got, err, want)
 		}

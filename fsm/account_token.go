@@ -188,27 +188,33 @@ func (c *revokeTokenCmd) apply(st *state, from origin) reply {
 	if c.Room != "" {
 		return c.revokeInRoom(st)
 	}
+	if c.ID == 0 {
+		return lockout{user: c.User, cause: "all your tokens were revoked"}.apply(st, from)
+	}
 	revoked := st.removeTokens(c.User, c.selects)
-	if c.ID != 0 && len(revoked) == 0 {
+	if len(revoked) == 0 {
 		return reply{code: parley.CodeNoSuchToken}
 	}
-	c.dropDevices(st, from.as)
+	c.removeDevices(st, from.as)
 	st.revokeWebhooks(revoked)
 	return reply{}
 }
 
-// dropDevices removes the devices that the selected tokens have added, and tells their owner. It goes by
-// the devices, because they outlive a token that has expired.
-func (c *revokeTokenCmd) dropDevices(st *state, as actor) {
+// removeDevices removes the devices that the token has added, and tells their owner. A login that logs itself
+// out leaves its ntfy and Gotify devices: somebody who has added a phone from a laptop still wants to be paged.
+func (c *revokeTokenCmd) removeDevices(st *state, as actor) {
+	const why = "the login that added it has ended"
+	logsOut := as.byToken && parley.TokenID(as.credential) == c.ID
 	for _, it := range slices.Clone(st.profiles.of[c.User].deviceItems()) {
-		switch token := it.device.Token; {
-		case c.ID == 0 && as.kind == asRoot: // the account may be stolen, so stop notifying all its devices
-			st.dropItem(c.User, it.key)
-			st.tellAboutDevice(c.User, it, "was removed, because an administrator has revoked all your tokens. Add it again if you need it.")
-		case token != 0 && (c.ID == 0 || c.ID == token):
-			st.dropItem(c.User, it.key)
-			if it.deviceID() != token.String() { // a browser that logs out expects its own subscription to end
-				st.tellAboutDevice(c.User, it, "was removed, because the login that added it has ended. Add it again if you need it.")
+		switch d := *it.device; {
+		case d.Token != c.ID:
+		case logsOut && !d.Browser:
+			d.Token = 0
+			st.putDevice(c.User, it, d)
+		default:
+			st.removeDevice(c.User, it, why)
+			if it.deviceID() != c.ID.String() { // a browser's own subscription is expected to end with its login
+				st.tellAboutDevice(c.User, it, "was removed, because "+why+". Add it again if you need it.")
 			}
 		}
 	}

@@ -10,6 +10,11 @@ import (
 // depends only on the state and the command, so it is the same on every node. After a storage
 // error, st.err is set and the reply is meaningless.
 func apply(st *state, o *op) reply {
+	// The session does not store this refusal, so an honest client can log in again and repeat its commands
+	// under the same numbers. A late copy is refused as well, because a key never comes back.
+	if o.as.ticketKey != 0 && o.as.ticketKey != st.ticketKeyID {
+		return refusedTicketRevoked
+	}
 	if o.session == (parley.SessionID{}) {
 		return perform(st, o)
 	}

@@ -108,6 +108,12 @@ func hasKey(servers []raft.Server, key string) bool {
 	return slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == key })
 }
 
+// isOutsider reports whether a command names a node that is not in the configuration. That happens if it was
+// in flight during the node's removal.
+func (m *raftMeta) isOutsider(node string) bool {
+	return node != "" && !slices.ContainsFunc(m.servers(), func(s raft.Server) bool { return string(s.Address) == node })
+}
+
 // applyConfiguration applies the configuration entry at index. What follows from a removal happens in
 // the same step, so it does not depend on the leader that made it.
 func (st *state) applyConfiguration(index uint64, conf string) {
@@ -121,6 +127,7 @@ func (st *state) applyConfiguration(index uint64, conf string) {
 		}
 		st.RemovedKeys = append(slices.Clip(st.RemovedKeys), string(s.ID))
 		st.ExposedAt = index
+		st.dropLinks(func(l link) bool { return l.Node == string(s.Address) })
 		// Rule 5 of ADR 118: a removal deletes all tokens but those that remaining nodes have used. The
 		// removed node knows them all, and may have spent one on a key that is not a member yet.
 		st.deleteAdmissions(func(a Admission) bool { return !hasKey(remaining, a.Key) })

@@ -79,6 +79,7 @@ func storedParts(c *contents) map[string]any {
 		"profiles":     c.profiles,
 		"deliveries":   c.deliveries,
 	}
+	parts["announcements"] = c.announcements
 	parts["index of alerts"] = []any{c.alerts.clock, c.alerts.series, len(c.alerts.paging), len(c.alerts.byRoom)}
 	for id, t := range c.alerts.tables {
 		// The encoding makes nil and empty lists the same.

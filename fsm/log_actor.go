@@ -15,6 +15,7 @@ type actor struct {
 	incarnation parley.Incarnation // tells the user from earlier users with the same name
 	credential  uint64             // ID of the login's token, or the position at which its password was set
 	byToken     bool               // whether credential is the ID of a token
+	ticketKey   uint64             // ID of the key that has signed the login's ticket; 0 if it used none
 }
 
 type actorKind uint8
@@ -40,7 +41,7 @@ func (a *actor) owner() uint64 {
 	return 0
 }
 
-// append encodes the actor for a log entry: a user as name, incarnation, credential and its kind, and
+// append encodes the actor for a log entry: a user as name, incarnation, credential, its kind and ticket key, and
 // root as an empty name. Anonymous actors are never encoded.
 func (a *actor) append(dst []byte) []byte {
 	dst = appendString(dst, a.name)
@@ -48,6 +49,7 @@ func (a *actor) append(dst []byte) []byte {
 		dst = binary.AppendUvarint(dst, uint64(a.incarnation))
 		dst = binary.AppendUvarint(dst, a.credential)
 		dst = appendBool(dst, a.byToken)
+		dst = binary.AppendUvarint(dst, a.ticketKey)
 	}
 	return dst
 }
@@ -63,6 +65,7 @@ func readActor(r *reader) actor {
 	a.incarnation = parley.Incarnation(r.uvarint())
 	a.credential = r.uvarint()
 	a.byToken = r.bool()
+	a.ticketKey = r.uvarint()
 	if a.incarnation == 0 {
 		r.fail()
 	}
@@ -85,7 +88,10 @@ func checkActor(as *parley.Actor) (actor, reply) {
 	case as.Incarnation == 0:
 		return actor{}, refusedLoginRequired
 	}
-	return actor{kind: asUser, name: key, incarnation: as.Incarnation, credential: as.Credential, byToken: as.ByToken}, reply{}
+	return actor{
+		kind: asUser, name: key, incarnation: as.Incarnation,
+		credential: as.Credential, byToken: as.ByToken, ticketKey: as.TicketKey,
+	}, reply{}
 }
 
 // isWebhook reports whether the actor is a webhook, which logs in under the name of its room.

@@ -17,6 +17,7 @@ type deviceState struct {
 	Added   uint64         // position of the command that added it; tells it from an earlier device with its ID
 	Created int64          // time of that command, in Unix nanoseconds
 	Token   parley.TokenID // the token that added it, or 0
+	Browser bool           // it is a subscription for Web Push
 	// Unprotected is true if its owner has no password. That never changes: the first one removes all devices.
 	Unprotected bool
 
@@ -99,19 +100,37 @@ func (st *state) devicesFailingSince(user string) time.Time {
 	return timeOf(since)
 }
 
-// dropDevices removes all notification devices of a user. It is used when somebody other than the
-// account's owner may have registered them.
-func (st *state) dropDevices(user string) {
-	for _, d := range st.profiles.of[user].devices() {
-		st.dropItem(user, d.Key)
+// removeDevice removes a device, which gets a last notification. why completes "because".
+func (st *state) removeDevice(user string, it profileItem, why string) {
+	st.announceRemoval(user, it, fmt.Sprintf("It gets no more notifications or pages for %s, because %s.", st.displayName(user, user), why))
+	st.dropItem(user, it.key)
+}
+
+// removeDevices calls removeDevice for the devices of a user that match.
+func (st *state) removeDevices(user, why string, match func(*deviceState) bool) {
+	for _, it := range slices.Clone(st.profiles.of[user].deviceItems()) {
+		if match(it.device) {
+			st.removeDevice(user, it, why)
+		}
 	}
 }
 
+func anyDevice(*deviceState) bool { return true }
+
 // dropDevicesOf removes the devices that a user has added with a token.
 func (st *state) dropDevicesOf(user string, t token) {
-	for _, it := range slices.Clone(st.profiles.of[user].deviceItems()) {
-		if it.device.Token == t.hash.ID() {
-			st.dropItem(user, it.key)
+	st.removeDevices(user, "the login that added it has ended", func(d *deviceState) bool { return d.Token == t.hash.ID() })
+}
+
+// announceNewDevice tells a user's devices that one at host is about to be stored under key.
+func (st *state) announceNewDevice(user, key, host string) {
+	const advice = "If that was not you, tell an administrator."
+	name := st.displayName(user, user)
+	for _, it := range st.profiles.of[user].deviceItems() {
+		if it.key == key {
+			st.announceRemoval(user, it, fmt.Sprintf("A device at %s gets the notifications for %s in its place. %s", host, name, advice))
+		} else {
+			st.announceTo(user, it, AnnounceNewDevice, fmt.Sprintf("A device at %s now gets the notifications for %s. %s", host, name, advice))
 		}
 	}
 }

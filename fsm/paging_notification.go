@@ -139,8 +139,8 @@ type NotificationProgress struct {
 	// Urgent and Alerts are stored even while notifications are off.
 	Urgent UrgentProgress `cbor:",omitzero"`
 	Alerts AlertProgress  `cbor:",omitzero"`
-	// Resets are the password resets that may go on. They are also stored while notifications are off.
-	Resets []AnnouncedReset `cbor:",omitzero"`
+	// Announced is also stored while notifications are off, because the last device may have been removed.
+	Announced []Announced `cbor:",omitzero"`
 }
 
 // UrgentProgress is what the leader has learned or decided about open urgent messages. What concerns a
@@ -212,8 +212,8 @@ func (c *notificationProgressCmd) apply(st *state, from origin) reply {
 	}
 	c.Urgent.apply(st)
 	c.Alerts.apply(st, from.pos)
-	for _, reset := range c.Resets {
-		reset.apply(st)
+	for _, done := range c.Announced {
+		done.apply(st)
 	}
 	if !st.notificationsOn() {
 		return reply{}

@@ -40,6 +40,8 @@ var recordTypes = []recordType{
 	withPrefix(prefixSSOIdentity, (*verifier).ssoIdentityRecord, backUpAll),
 	withPrefix(prefixUrgent, (*verifier).urgentRecord, backUpAll),
 	withPrefix(prefixWrites, (*verifier).writesRecord, backUpAll),
+	// The running cluster sends these. A restored one would repeat them, perhaps weeks later.
+	withPrefix(prefixAnnouncement, (*verifier).announcementRecord, backUpNothing),
 
 	single(checkpoint.Records, keyAlertClock, (*verifier).alertClockRecord, backUpAll),
 	single(checkpoint.Records, keyNotifiedUpTo, (*verifier).notifiedUpToRecord, backUpAll),

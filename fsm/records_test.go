@@ -182,6 +182,11 @@ var recordExamples = []recordExample{
 		st.putItem("ann", *it)
 	}, func(st *state) profileItem { return st.profiles.of["ann"].items[0] }),
 
+	exampleOf(checkpoint.Records, prefixAnnouncement, func(st *state, a *Announcement) {
+		a.User = "ann"
+		st.putAnnouncement(*a)
+	}, func(st *state) Announcement { return slices.Collect(maps.Values(st.announcements["ann"]))[0] }),
+
 	exampleOf(checkpoint.Records, prefixReset,
 		func(st *state, r *reset) { st.putReset("ann", *r) },
 		func(st *state) reset { return st.resets["ann"] }),

@@ -76,6 +76,10 @@ var (
 		parley.NeedsLogin.Detail)
 	refusedLoginExpired = defineRefusal(51, parley.CodeUnauthenticated, parley.ReasonLoginExpired,
 		parley.LoginEnded.Detail)
+	refusedTicketRevoked = defineRefusal(77, parley.CodeUnauthenticated, parley.ReasonTicketRevoked,
+		parley.TicketRevoked.Detail)
+	refusedLinkOfRemovedNode = defineRefusal(78, parley.CodePermissionDenied, parley.ReasonNodesOnly,
+		"this node is not a member of the cluster: make the link at another one")
 	refusedOtherUser = defineRefusal(52, parley.CodePermissionDenied, parley.ReasonOtherUser,
 		parley.NeedsOwner.Detail)
 	refusedAdminRequired = defineRefusal(53, parley.CodePermissionDenied, parley.ReasonAdminRequired,
@@ -198,6 +202,8 @@ var (
 		"the cluster may send notifications to this host only with TLS: begin the URL with https://")
 	refusedPushHostNotAllowed = defineRefusal(122, parley.CodePermissionDenied, parley.ReasonPushHostNotAllowed,
 		"the cluster may not send notifications to this host: root on a node can allow it with 'parley admin policy push-hosts'")
+	refusedTooManyAnnouncements = defineRefusal(79, parley.CodeMailboxFull, parley.ReasonTooManyDevices,
+		"your devices have not been told of your last change yet, and the limit of {value} users who wait for that is reached: try again later")
 	refusedTooManyDevices = defineRefusal(123, parley.CodeMailboxFull, parley.ReasonTooManyDevices,
 		"limit of {value} devices for each user reached: remove one with 'parley notify remove'")
 	refusedNoSuchDevice = defineRefusal(215, parley.CodeBadRequest, parley.ReasonNoSuchDevice,

@@ -48,6 +48,7 @@ const (
 	reasonIncarnation reason = 2
 	reasonMessage     reason = 3
 	reasonEvent       reason = 4
+	reasonLockout     reason = 80  // the value is from packLockout
 	reasonExpires     reason = 90  // the value is a time in Unix nanoseconds, or 0 for never
 	reasonCount       reason = 226 // the value is the number of things that have changed
 )
@@ -70,6 +71,8 @@ func (p reply) result() parley.Result {
 		r.Count = p.value
 	case reasonEvent:
 		r.LastEvent = parley.MessageID(p.value)
+	case reasonLockout:
+		r.Lockout = unpackLockout(p.value)
 	case reasonExpires:
 		r.Expires = timeOf(int64(p.value))
 	default:

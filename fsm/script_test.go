@@ -320,7 +320,7 @@ func (s *script) other(w []string) string {
 	case "accounts":
 		return s.accounts()
 	case "announce":
-		return s.announceResets()
+		return s.announce()
 	case "checkpoint":
 		if err := s.f.Checkpoint(context.Background()); err != nil {
 			s.t.Fatal(err)

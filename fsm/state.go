@@ -81,8 +81,10 @@ type contents struct {
 	disabled       map[string]bool // the users whose logins are disabled, for queries, which cannot use logins
 	administrators map[string]bool // likewise, the users who have that role
 	ticketKey      string          // key that signs login tickets; "" until the first leader sets it
+	ticketKeyID    uint64          // its parley.TicketKeyID
 	links
-	sso sso
+	sso           sso
+	announcements announcements
 }
 
 func newContents() contents {
@@ -105,6 +107,7 @@ func newContents() contents {
 		administrators: make(map[string]bool),
 		links:          newLinks(),
 		sso:            newSSO(),
+		announcements:  make(announcements),
 	}
 }
 

@@ -24,6 +24,8 @@ const (
 	prefixWrites      = "v"
 	prefixReset       = "w"
 
+	prefixAnnouncement = "na" // followed by the user, the device and the kind
+
 	keyAlertClock   = "ac"
 	keyPushKey      = "nk"
 	keyNotifiedUpTo = "np"

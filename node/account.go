@@ -80,3 +80,6 @@ func (n *Node) SyncStatus() *parley.SyncStatus {
 	}
 	return nil
 }
+
+// Applied returns the index of the last log entry that this node has applied.
+func (n *Node) Applied() uint64 { return n.fsm.Applied() }

@@ -78,10 +78,10 @@ async function getPage(event) {
  * @property {string} title
  * @property {string} body
  * @property {string} tag the ID of the message
- * @property {string} [conversation] absent in a test, and for a reset
+ * @property {string} [conversation] absent in a test, and for a change to the account
  * @property {boolean} [urgent]
  * @property {boolean} [renotify]
- * @property {boolean} [reset] it announces a password reset
+ * @property {boolean} [account] it announces a change to the account, such as a password reset
  */
 
 worker.addEventListener('push', event => event.waitUntil(show(event.data?.json())));
@@ -91,7 +91,7 @@ const show = push => worker.registration.showNotification(push.title, {
   ...push,
   data: push,
   icon: '/mark.png',
-  requireInteraction: push.urgent || push.reset,
+  requireInteraction: push.urgent || push.account,
   actions: push.urgent && push.conversation ? [{ action: 'confirm', title: 'Confirm' }] : [],
 });
 

@@ -129,6 +129,7 @@ func appendActor(b []byte, a *parley.Actor) []byte {
 	b = binary.AppendUvarint(b, uint64(a.Incarnation))
 	b = binary.AppendUvarint(b, a.Credential)
 	b = appendBool(b, a.ByToken)
+	b = binary.AppendUvarint(b, a.TicketKey)
 	return appendBool(b, a.Root)
 }
 
@@ -138,6 +139,7 @@ func (d *fields) actor() *parley.Actor {
 		Incarnation: parley.Incarnation(d.uvarint()),
 		Credential:  d.uvarint(),
 		ByToken:     d.bool(),
+		TicketKey:   d.uvarint(),
 		Root:        d.bool(),
 	}
 }

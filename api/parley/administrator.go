@@ -52,16 +52,18 @@ type AddReset struct {
 	User     string
 	Hash     Hash
 	Lifetime time.Duration // more than 0, and at most MaxResetLifetime
+	// Node names the node that serves the client, and is set by it. The link ends when that node is removed.
+	Node string `cbor:",omitzero"`
 }
 
 // ResetPassword uses a reset link. It needs no login. First the leader notifies the user's devices,
-// which takes about a second, and up to 15 seconds if a push service is down. Then the password changes,
-// and the user loses all devices, and all tokens but webhooks.
+// which takes about a second, and up to 15 seconds if a push service is down. Then the password changes in a
+// [Lockout]. That also ends an SSO identity that was linked with a password. The user's webhooks remain.
 //
 // An attempt waits for 3 seconds. Then the error is [CodeOverloaded] with [ReasonResetPending], and the link
 // is valid for 15 more minutes at most. Wrong codes are rate-limited like failed logins.
 //
-// Result: [CodeOK], [CodeBadPassword], [CodePermissionDenied] with [ReasonBadResetLink].
+// Result: [CodeOK] with Lockout, [CodeBadPassword], [CodePermissionDenied] with [ReasonBadResetLink].
 type ResetPassword struct {
 	User      string
 	Code, New Secret

@@ -54,8 +54,8 @@ type Identity struct {
 	// this name cannot have been sent by an impostor. It is 0 if the user has no password.
 	Protected MessageID
 	// Ticket is a short-lived token for later logins, which saves the slow password hash. Every
-	// node accepts it for an hour, or until the password changes. It is "" after a login with a
-	// token or a ticket. After a stale login (see [WithStale]), it only reads.
+	// node accepts it for an hour, or until the login ends or a node is removed. It is "" after a login
+	// with a token or a ticket. After a stale login (see [WithStale]), it only reads.
 	Ticket Secret
 }
 
@@ -67,7 +67,8 @@ type Identity struct {
 // user, the password or the token is wrong.
 //
 // A login ends when the password changes, the token expires or is revoked, or the user is
-// disabled or deleted. From then on, the Service refuses everything with CodeUnauthenticated.
+// disabled or deleted, and with a [Lockout]. From then on, the Service
+// refuses everything with CodeUnauthenticated.
 type Login func(ctx context.Context, c Credentials) (Service, Identity, error)
 
 // Refusals of requests for which the client's login is missing, insufficient or no longer valid.
@@ -82,6 +83,8 @@ var (
 		Detail: "only root on a node may do this, with 'parley admin'"}
 	LoginEnded = Result{Code: CodeUnauthenticated, Reason: ReasonLoginExpired,
 		Detail: "the login has ended, because the password has changed, the token was revoked or has expired, or the user was deleted or disabled: log in again"}
+	TicketRevoked = Result{Code: CodeUnauthenticated, Reason: ReasonTicketRevoked,
+		Detail: "all logins by ticket have ended, because a node was removed from the cluster: log in again"}
 )
 
 // Actor is who makes a request: a user, or root. The [Service] of a
@@ -94,8 +97,16 @@ type Actor struct {
 	Credential uint64
 	// ByToken says that Credential is a [TokenID]. Clients choose those, so one can equal any other credential.
 	ByToken bool
+	// TicketKey is the [TicketKeyID] of the key that has signed the login's ticket, or 0 if it used none.
+	// The login ends with that key, with which the thief of a node can forge tickets.
+	TicketKey uint64
 	// Root stands for whoever can open the admin socket of a node, and for the cluster itself. It is no user.
 	Root bool
+}
+
+// TicketKeyID identifies a key that signs tickets, without revealing it. It is never 0.
+func TicketKeyID(key string) uint64 {
+	return uint64(Hash(sha256.Sum256([]byte("key ID\x00"+key))).ID()) | 1
 }
 
 // AuthMode says what a client may do without a login.
@@ -259,7 +270,8 @@ type Account struct {
 	Name        string // the display name
 	Incarnation Incarnation
 	Verifier    string    // salted hash of the password, "" or [NoPassword] if the user has none
-	Changed     uint64    // changes with every new password; 0 if the user has none
+	Changed     uint64    // changes with every new password and every Lockout; 0 if the user has none
+	LockedOut   uint64    // the log index of the latest Lockout, or 0
 	Protected   MessageID // as in Identity
 	Disabled    bool      // by an administrator, with SetDisabled
 	Tokens      []Token   // with complete hashes
@@ -281,7 +293,7 @@ type Account struct {
 func (a *Account) HasPassword() bool { return a.Verifier != "" && a.Verifier != NoPassword }
 
 // SetPassword changes a password. Logins with the old password end. Tokens stay
-// valid.
+// valid, unless LockOut is set.
 //
 // Root may leave Current empty. So may any client if the user has no
 // password yet and the policy is [AuthOpen], and a login with a [SSOTicket] if its user has none.
@@ -291,6 +303,9 @@ func (a *Account) HasPassword() bool { return a.Verifier != "" && a.Verifier != 
 type SetPassword struct {
 	User         string
 	Current, New Secret
+	// LockOut makes it a [Lockout], which the result describes. That needs root. It also ends the user's webhooks,
+	// and an SSO identity that was linked with a password.
+	LockOut bool `cbor:",omitzero"`
 }
 
 // AddToken registers a token from [Token.Issue]. It needs a login with a password or a [SSOTicket], or
@@ -304,7 +319,11 @@ type AddToken struct {
 	Token Token
 }
 
-// RevokeToken revokes one token of a user, or all of them if ID is 0.
+// RevokeToken revokes one token of a user, and removes the devices that it has added. If a login revokes
+// its own token, only browsers are removed.
+//
+// Without ID and Room, it is a [Lockout], which the result describes. That also ends the user's webhooks.
+// The password and the SSO identity remain.
 //
 // Result: [CodeOK], [CodeNoSuchToken], [CodePermissionDenied],
 // [CodeUnauthenticated], [CodeNoSuchUser].
@@ -358,6 +377,8 @@ type AddInvite struct {
 	// Administrator makes its user an administrator, and an owner of the [Lobby]. That needs root. Such an
 	// invitation has one use, and replaces the previous one.
 	Administrator bool
+	// Node names the node that serves the client, and is set by it. The link ends when that node is removed.
+	Node string `cbor:",omitzero"`
 }
 
 // RevokeInvite revokes an invitation. It needs an administrator or root, and root for an invitation
@@ -384,8 +405,9 @@ type StorePassword struct {
 	Verifier string `log:"secret"`
 	// Was is the [Account.Changed] at which the current password was checked. If the
 	// password has changed since, the command is refused with [CodeUnauthenticated].
-	Was    uint64
-	Rehash bool // same password, hashed with other parameters: logins stay valid
+	Was     uint64
+	Rehash  bool // same password, hashed with other parameters: logins stay valid
+	LockOut bool `cbor:",omitzero"` // as in SetPassword; Was is then ignored
 }
 
 // Refuse takes the place of a command that the node has refused before replication, for example

@@ -17,7 +17,8 @@ import (
 // Conversations are given by their display names.
 const (
 	// ItemDevice is followed by an ID that the client chooses. The value is a [Device] as JSON. A
-	// device that is added with a token is removed when that token is revoked.
+	// device that is added with a token is removed when that token is revoked; see [RevokeToken]. The
+	// other devices are notified of a new one, and a removed one gets a last notification.
 	ItemDevice    = "device:"
 	ItemMuted     = "muted:"      // followed by a conversation that never notifies
 	ItemNotifyAll = "notify-all:" // followed by a room in which every message notifies

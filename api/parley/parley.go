@@ -360,6 +360,7 @@ type Result struct {
 	Invites []Invite // Invites
 	Ticket  Secret   // login: see Identity
 
+	Lockout  *Lockout        // RevokeToken without an ID, SetPassword with LockOut, ResetPassword
 	Accounts []AccountStatus // Accounts
 	Expires  time.Time       // AddInvite, AddReset: in the cluster's time; zero: never
 

@@ -240,6 +240,8 @@ const (
 	ReasonLoginRequired Reason = "LOGIN_REQUIRED"
 	// The password has changed, the token is no longer valid, or the user is deleted or disabled.
 	ReasonLoginExpired Reason = "LOGIN_EXPIRED"
+	// All tickets have ended, because a node was removed. Log in again, and repeat the request.
+	ReasonTicketRevoked Reason = "TICKET_REVOKED"
 	// An anonymous client used the name of a user who needs a login.
 	ReasonSenderNeedsLogin Reason = "SENDER_NEEDS_LOGIN"
 	// The user, the password or the token is wrong; which one is not disclosed.

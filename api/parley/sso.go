@@ -61,6 +61,7 @@ func (s SSOSettings) On() bool { return s.Setup != 0 }
 // SSOPerson is somebody for whom the provider has vouched.
 type SSOPerson struct {
 	Setup   uint64 // as in SSOSettings; it selects the issuer
+	Index   uint64 // the log index when the proof was made; a later Lockout of the person's user ends it
 	Subject string // the claim "sub", which alone identifies the person at that issuer
 	Address string // the email address, from [FoldAddress]; "" if there is none that counts
 	// Unverified means that Address counts only because of [SSOProvider].TrustEmail.
@@ -180,9 +181,9 @@ type UnlinkSSOIdentity struct{ User string }
 // Result: [CodeOK], [CodePermissionDenied].
 type RecordSync struct{}
 
-// RevokeSince locks out an intruder who has controlled the provider. It needs root. In one step, it turns
-// single sign-on off, and ends all passwords, tokens, webhooks and devices that were made since a time, and
-// all invitations and reset links of administrators.
+// RevokeSince locks out an intruder who has controlled a node, an administrator's account or the provider. It needs
+// root. In one step, it turns single sign-on off, and ends all passwords, tokens, webhooks, devices, SSO identities,
+// invitations and reset links that were made since a time, and the older links of administrators.
 //
 // It includes users without an SSO identity, because an intruder can reach them through an administrator.
 //

@@ -97,6 +97,26 @@ func (f *Fake) SetNodes(m []parley.Node) {
 	f.nodes = m
 }
 
+// SetMembers replaces the members of Raft's configuration. If that removes one, the secrets are replaced.
+func (f *Fake) SetMembers(names ...string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	var members raft.Configuration
+	for _, name := range names {
+		members.Servers = append(members.Servers, raft.Server{ID: raft.ServerID("key of " + name), Address: raft.ServerAddress(name)})
+	}
+	f.state.StoreConfiguration(f.state.Applied()+1, members)
+	exposedAt := f.state.SecretsExposedAt()
+	f.batch.AddReplaceSecrets(exposedAt, fmt.Sprint("the key of the fake since ", exposedAt))
+	f.commit()
+}
+
+// ConfirmSecret returns the secret behind the Confirm button that a device would get for an urgent message, or "" if
+// it would get none. user is case-folded, and item is the device's key in the profile.
+func (f *Fake) ConfirmSecret(user, item string, id parley.MessageID) parley.Secret {
+	return parley.Secret(f.state.ConfirmSecret(user, item, id, fsm.AlertView{}))
+}
+
 // OnStart sets a function that returns the fault of each command. Several goroutines can
 // call it. It is not called for the first request of a [parley.Session], which only asks for
 // a log index. nil means no faults.
@@ -202,7 +222,7 @@ func (f *Fake) apply(r parley.Request) (parley.Result, error) {
 		return parley.Result{}, err
 	}
 	f.advanceUrgent()
-	defer f.releaseResets()
+	defer f.endAnnouncements()
 	answer, answered := f.batch.Add(r)
 	if !answered {
 		answer = f.commit()
@@ -227,10 +247,10 @@ func (f *Fake) advanceUrgent() {
 	}
 }
 
-// releaseResets lets password resets go on, as a leader does once it has notified the devices. mu is held.
-func (f *Fake) releaseResets() {
-	for _, r := range f.state.BegunResets() {
-		f.batch.AddProgress(fsm.NotificationProgress{Resets: []fsm.AnnouncedReset{r.AnnouncedReset}})
+// endAnnouncements does what a leader does once it has notified the devices, so that password resets go on. mu is held.
+func (f *Fake) endAnnouncements() {
+	for _, a := range f.state.Announcements() {
+		f.batch.AddProgress(fsm.NotificationProgress{Announced: []fsm.Announced{a.Done()}})
 		f.commit()
 	}
 }
@@ -341,6 +361,7 @@ func (f *Fake) Policy() parley.Policy                       { return f.state.Pol
 func (f *Fake) TicketKey() string                           { return f.state.TicketKey() }
 func (f *Fake) SSOSettings() parley.SSOSettings             { return f.state.SSOSettings() }
 func (f *Fake) SSOUser(p parley.SSOPerson) string           { return f.state.SSOUser(p) }
+func (f *Fake) Applied() uint64                             { return f.state.Applied() }
 func (f *Fake) Revision() uint64                            { return f.state.Revision() }
 func (f *Fake) HasSession(id parley.SessionID) bool         { return f.state.HasSession(id) }
 func (f *Fake) CheckUser(r parley.Request) parley.Result    { return f.state.CheckUser(r) }

@@ -231,7 +231,7 @@ func TestSyncEndsConnectionsAndNotifications(t *testing.T) {
 	_, out, warnings := harness.RunAdmin(t, n, "admin", "sync", c.file("sub-boss\ncarl@example.org\nUnauthorized\n"))
 	c.wantText(out, "disabled ann", "but disabled until 'parley admin enable USER': carl\n")
 	c.wantText(warnings, `nor the sub of a linked user: 1, such as "Unauthorized"`)
-	c.wantText(c.admin("sso", "revoke", "--since", "1h", "--yes"), `webhooks: 1, with the labels ["cron"]`, "Replace each webhook")
+	c.wantText(c.admin("revoke", "--since", "1h", "--yes"), `webhooks: 1, with the labels ["cron"]`, "Replace each webhook")
 }
 
 func TestAdministratorCannotUndoSync(t *testing.T) {
@@ -285,11 +285,12 @@ func TestClientSecretStaysInTheCluster(t *testing.T) {
 	c.admin("policy", "--json")
 	backup := c.file(c.admin("backup", "-"))
 
-	c.wantText(c.admin("sso", "revoke", "--since", "1h"), "ann  password, tokens: 1", "Nothing has changed")
+	c.wantText(c.admin("revoke", "--since", "1h"), "ann  password, tokens: 1", "Nothing has changed")
 	c.call(n, token, "ListTokens", object{"user": "ann"}, "")
-	c.wantText(c.admin("sso", "revoke", "--since", "1h", "--yes"), "These credentials have ended")
+	c.wantText(c.admin("revoke", "--since", "1h", "--yes"), "These credentials have ended")
 	c.call(n, token, "ListTokens", object{"user": "ann"}, parley.ReasonWrongCredentials)
 	c.call(n, "", "BeginSSOLogin", object{"redirectUri": redirectURIOf(n)}, parley.ReasonSSOOff)
+	c.wantText(c.admin("link", "ann", "ann@example.org"), "ann is reserved") // her identity was new, too
 	c.wantText(c.admin("unlink", "ann"), "unlinked ann")
 	c.admin("sso", "set", "--issuer", c.provider.URL, "--client-id", oidcprovider.ClientID, "--client-secret-file", c.file("outdated"))
 	c.wantText(c.call(n, "", "FinishSSOLogin", c.begin(n, "ann"), parley.ReasonSSOLoginRefused).text("message"), "misconfigured")

@@ -44,7 +44,9 @@ type Cluster interface {
 	SSOSettings() parley.SSOSettings
 	// SSOUser returns the display name of a person's user, or "" if there is none.
 	SSOUser(p parley.SSOPerson) string
-	// Revision changes when an account or the policy changes.
+	// Applied returns the index of the last log entry that the node has applied.
+	Applied() uint64
+	// Revision changes when an account, the ticket key or the policy changes.
 	Revision() uint64
 	// Now returns the cluster's time, which does not depend on the clock of one node. It is at least
 	// the time of every applied command.
@@ -57,6 +59,8 @@ type Cluster interface {
 // Config configures an [Authorizer]. Only Cluster is required.
 type Config struct {
 	Cluster Cluster
+	// Node is the name of this node. The invitations and reset links that are made here end with its removal.
+	Node string
 	// Params is the cost of hashing a password. Default 19 MiB, 2 passes.
 	Params Params
 	// Hashes is how many passwords are hashed at the same time. Each needs one CPU and the

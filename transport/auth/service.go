@@ -19,9 +19,8 @@ type service struct {
 
 	// These fields are set only for a user or a webhook that has logged in.
 	key      string // the case-folded name
-	ticket   bool   // whether the login used a ticket
-	readOnly bool   // whether that ticket is from a stale login
-	sso      bool   // whether that ticket is from an SSO login
+	readOnly bool   // whether the login used a ticket from a stale login
+	sso      bool   // whether it used a ticket from an SSO login
 	scope    parley.Scope
 	room     string    // the room to which the token is restricted, or ""
 	label    string    // the token's label
@@ -44,6 +43,8 @@ func (s *service) anonymous() bool { return s.actor == nil }
 func (s *service) root() bool { return s.actor != nil && s.actor.Root }
 
 func (s *service) byToken() bool { return s.actor != nil && s.actor.ByToken }
+
+func (s *service) byTicket() bool { return s.actor != nil && s.actor.TicketKey != 0 }
 
 func (s *service) identity() parley.Identity {
 	return parley.Identity{
@@ -99,6 +100,9 @@ func (s *service) checkLogin() error {
 	}
 	if a.Incarnation != s.actor.Incarnation || !s.credentialIsValid(&a) {
 		return parley.LoginEnded.Err()
+	}
+	if s.byTicket() && s.actor.TicketKey != parley.TicketKeyID(s.auth.cluster.TicketKey()) {
+		return parley.TicketRevoked.Err()
 	}
 	s.valid.Store(revision + 1)
 	return nil
@@ -171,6 +175,12 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 			done(refusal, err)
 			return
 		}
+	case parley.AddInvite:
+		c.Node = s.auth.cfg.Node
+		r.Command = c
+	case parley.AddReset:
+		c.Node = s.auth.cfg.Node
+		r.Command = c
 	case parley.CreateUser:
 		r.Command, refusal, err = s.createUser(parley.WithoutStale(ctx), c)
 	case parley.DeleteUser:
@@ -269,7 +279,7 @@ func (s *service) permit(c parley.Command, rights parley.CommandSpec) parley.Res
 		return parley.NeedsAdmin
 	case rights.Access != parley.AccessPublic && s.anonymous() && s.auth.cluster.Policy().Auth == parley.AuthRequired:
 		return parley.NeedsLogin
-	case rights.NeedsPassword && (s.byToken() || s.ticket) && !s.addsTokenWithoutPassword(c):
+	case rights.NeedsPassword && (s.byToken() || s.byTicket()) && !s.addsTokenWithoutPassword(c):
 		return needsPasswordLogin
 	}
 	send, ok := parley.MessageOf(c)
@@ -387,7 +397,7 @@ func (s *service) checkUser(ctx context.Context, c parley.StoreUser) (parley.Res
 // thief of a token could destroy what no revocation brings back. The command cannot have NeedsPassword,
 // because anybody may delete a user without a password in an open cluster.
 func (s *service) admitDeletion(c parley.DeleteUser) (parley.Result, error) {
-	byPassword := !s.byToken() && !s.ticket
+	byPassword := !s.byToken() && !s.byTicket()
 	if byPassword || !s.isSelf(c.Name) {
 		return parley.Result{}, nil
 	}
@@ -427,7 +437,7 @@ func (s *service) setPassword(ctx context.Context, c parley.SetPassword) (parley
 	if err != nil {
 		return nil, parley.Result{}, err
 	}
-	out := parley.StorePassword{User: c.User, Was: a.Changed}
+	out := parley.StorePassword{User: c.User, Was: a.Changed, LockOut: c.LockOut}
 	switch {
 	case !s.root() && !s.isSelf(c.User) && s.auth.cluster.Policy().Auth == parley.AuthRequired:
 		return nil, parley.NeedsOwner, nil // the caller's login may have ended, so do not reveal whether the user exists

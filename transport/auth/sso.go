@@ -103,6 +103,7 @@ func firstValidName(names []string) string {
 // LogIn trades a proof for a ticket. If the person has no user yet, it creates one named newUser. It is
 // safe to repeat.
 func (c *SSOLogins) LogIn(ctx context.Context, address string, proof parley.Secret, newUser string) (parley.SSOTicket, error) {
+	key := c.auth.cluster.TicketKey() // first, so that a proof with a stolen key never gets a ticket with its successor
 	person, err := c.auth.openProof(proof)
 	if err == nil {
 		err = c.limit(address)
@@ -124,7 +125,7 @@ func (c *SSOLogins) LogIn(ctx context.Context, address string, proof parley.Secr
 	}
 	c.auth.metrics.sso.WithLabelValues("ok").Inc()
 	c.auth.cfg.Logger.Info("single sign-on", "user", a.Name, "sub", person.Subject, "address", address)
-	return parley.SSOTicket{User: a.Name, Ticket: t.sign(c.auth.cluster.TicketKey()), HasPassword: a.HasPassword()}, nil
+	return parley.SSOTicket{User: a.Name, Ticket: t.sign(key), HasPassword: a.HasPassword()}, nil
 }
 
 // vouch runs the command, and returns the account that the person can then log in to.
@@ -146,7 +147,7 @@ func (c *SSOLogins) vouch(ctx context.Context, address string, v parley.Vouch) (
 	a, err := cluster.Account(cluster.SSOUser(v.Person))
 	// Root may have changed the provider or the identity meanwhile, and the credential would then be another's.
 	isCurrent := cluster.SSOSettings().Setup == v.Person.Setup && a.SSOSubject == v.Person.Subject
-	if err == nil && (!isCurrent || a.SSOCredential == 0) {
+	if err == nil && (!isCurrent || a.SSOCredential == 0 || v.Person.Index < a.LockedOut) {
 		err = parley.BadSSOProof.Err()
 	}
 	return a, err
@@ -221,6 +222,7 @@ const proofPrefix = "parleyproof_"
 func proofKey(ticketKey string) string { return "proof\x00" + ticketKey }
 
 func (auth *Authorizer) signProof(p parley.SSOPerson) (parley.Secret, error) {
+	p.Index = auth.cluster.Applied()
 	b, err := json.Marshal(proof{p, auth.cluster.Now().Add(ssoLifetime)})
 	sum := signTicket(proofKey(auth.cluster.TicketKey()), b)
 	return parley.Secret(proofPrefix + ticketText.EncodeToString(append(sum, b...))), err

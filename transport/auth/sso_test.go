@@ -399,7 +399,7 @@ func TestWebhookCannotBlockSSOLogin(t *testing.T) {
 	s.issueToken(s.login(s.enter(s.prove("1", ""), "", "ann")), "ann")
 }
 
-// The thief of a password can link the user to himself, and a link outlasts a reset.
+// The thief of a password can link the user to himself, until a reset.
 func TestOwnerHearsOfALink(t *testing.T) {
 	s := newSSOStage(t)
 	wantNotice := func(svc parley.Service, text string) {
@@ -416,5 +416,5 @@ func TestOwnerHearsOfALink(t *testing.T) {
 	s.must(s.root, parley.AddReset{User: "ann", Hash: hash, Lifetime: time.Hour})
 	reset := parley.ResetPassword{User: "ann", Code: code, New: "the thief does not know it"}
 	s.must(s.as["any"], reset)
-	wantNotice(s.login(parley.Credentials{User: "ann", Password: reset.New}), "stays linked to the SSO identity of eve@example.org")
+	wantNotice(s.login(parley.Credentials{User: "ann", Password: reset.New}), "no longer linked to the SSO identity of eve@example.org")
 }

@@ -25,6 +25,8 @@ type ticket struct {
 	version     uint64 // Account.Changed; for an ssoTicket, Account.SSOCredential
 	kind        ticketKind
 	user        string
+
+	keyID uint64 // of the key with which openTicket has checked it; not part of the text
 }
 
 type ticketKind byte
@@ -49,7 +51,7 @@ var ticketText = base64.RawURLEncoding
 // clock. Any other ticket must not outlive its hour because of one wrong clock, so it may get none.
 func (auth *Authorizer) newTicket(s *service, readOnly bool) parley.Secret {
 	key := auth.cluster.TicketKey()
-	if key == "" || s.byToken() || s.ticket {
+	if key == "" || s.byToken() || s.byTicket() {
 		return ""
 	}
 	issued, kind := auth.cluster.Now(), passwordTicket
@@ -106,6 +108,7 @@ func (auth *Authorizer) openTicket(ctx context.Context, text parley.Secret) (t t
 		version:     binary.BigEndian.Uint64(b[16:]),
 		kind:        ticketKind(b[24]),
 		user:        string(b[head:]),
+		keyID:       parley.TicketKeyID(key),
 	}
 	if !hmac.Equal(sum, signTicket(key, b)) {
 		return t, true, errWrong
@@ -153,7 +156,7 @@ func (auth *Authorizer) byTicket(ctx context.Context, c parley.Credentials, t ti
 		return nil, err
 	}
 	s := auth.passwordService(c, &a)
-	s.ticket = true
+	s.actor.TicketKey = t.keyID
 	switch t.kind {
 	case readOnlyTicket:
 		s.readOnly, s.expires = true, t.expires
@@ -164,9 +167,16 @@ func (auth *Authorizer) byTicket(ctx context.Context, c parley.Credentials, t ti
 	return s, nil
 }
 
+// fits reports whether an account has the credential that the ticket names. The version 0 stands for none.
 func (t *ticket) fits(a *parley.Account) bool {
-	if t.kind == ssoTicket {
-		return a.Incarnation == t.incarnation && a.SSOCredential == t.version
+	if a.Incarnation != t.incarnation || t.version == 0 {
+		return false
 	}
-	return a.Incarnation == t.incarnation && a.Changed == t.version
+	switch t.kind {
+	case passwordTicket, readOnlyTicket:
+		return a.HasPassword() && a.Changed == t.version
+	case ssoTicket:
+		return a.SSOCredential == t.version
+	}
+	return false
 }

@@ -90,6 +90,9 @@ export const setQuietHours = hours => setItem('quiet', hours);
 
 /* The service worker, which browsers offer only with a certificate that they trust */
 
+/** How long the worker outlasts a login that was ended from elsewhere. */
+const LAST_NOTIFICATION_MS = 5000;
+
 /** @type {Promise<void> | undefined} */
 let removal;
 
@@ -111,14 +114,20 @@ export function removeWorker() {
 
 async function unregisterWorker() {
   const registration = await navigator.serviceWorker?.getRegistration();
-  const notifications = await registration?.getNotifications?.().catch(() => []); // it may not be active yet
-  // The notification of a password reset says why the login has ended, so it stays. It would go with the worker,
-  // which the next visit removes.
-  const resets = notifications?.filter(notification => notification.data?.reset) ?? [];
-  for (const notification of notifications ?? []) {
-    if (!resets.includes(notification)) notification.close();
+  const loggedOutHere = !login.user;
+  // If the login was ended from elsewhere, this device's last notification is still on its way.
+  if (!loggedOutHere && await registration?.pushManager?.getSubscription().catch(() => null)) {
+    await sleep(LAST_NOTIFICATION_MS);
+    if (isLoginStored()) return;
   }
-  if (!resets.length) await registration?.unregister();
+  const notifications = await registration?.getNotifications?.().catch(() => []); // it may not be active yet
+  // Notifications about the account say why the login has ended, so they stay. They would go with the worker,
+  // which the next visit removes.
+  const kept = notifications?.filter(notification => !loggedOutHere && notification.data?.account) ?? [];
+  for (const notification of notifications ?? []) {
+    if (!kept.includes(notification)) notification.close();
+  }
+  if (!kept.length) await registration?.unregister();
 }
 
 /* Push notifications */

@@ -165,7 +165,7 @@ function addDeviceForm() {
   const properties = { name: 'endpoint', type: 'url', required: true, placeholder: 'https://ntfy.example.org/topic' };
   const addForm = form(submit,
     field('Its URL', properties),
-    make('p', { className: 'soft' }, 'It stays until you log out of this browser.'),
+    make('p', { className: 'soft' }, 'It stays when you log out here.'),
     submitButton('Add and test'));
   return disclosure('Add ntfy or Gotify', addForm, { id: 'add-device' });
 }
@@ -216,19 +216,15 @@ async function savePassword({ newPassword, currentPassword }) {
     : 'Your name has already got a password, elsewhere or in another tab. It stays.');
 }
 
-/**
- * Asks first if the end of some logins would remove devices, which may be how the user is paged.
- * @param {(tokenId: string) => boolean} ends
- * @param {string} question
- */
-function confirmLossOfDevices(ends, question) {
-  const lost = allDevices().filter(device => device.tokenId && ends(device.tokenId) && !isThisDevice(device));
+/** Asks first if the end of the other logins would remove devices, which may be how the user is paged. */
+function confirmLossOfDevices() {
+  const lost = allDevices().filter(device => device.tokenId && device.tokenId !== login.tokenId);
   const consequence = `That removes devices, which then get no urgent messages: ${listOf(lost.map(nameOf))}.`;
-  return !lost.length || confirmAction(question, consequence, 'Log out');
+  return !lost.length || confirmAction('Log out other devices?', consequence, 'Log out');
 }
 
 async function logOutOthers() {
-  if (!await confirmLossOfDevices(tokenId => tokenId !== login.tokenId, 'Log out other devices?')) return;
+  if (!await confirmLossOfDevices()) return;
   await logOutOtherBrowsers();
   draw('All other browsers are logged out. To log out IRC clients and terminals, change your password.');
 }
@@ -239,7 +235,6 @@ async function confirmAndLogOut() {
   if (login.password && !await confirmAction(`Give up the name ${login.user}?`, consequence, 'Give it up')) return;
   const lockedOut = 'You have no password. While single sign-on is down, you cannot log in again.';
   if (ssoStatus().needsPassword && !await confirmAction('Log out?', lockedOut, 'Log out')) return;
-  if (!login.password && !await confirmLossOfDevices(tokenId => tokenId === login.tokenId, 'Log out?')) return;
   await logOut();
   location.replace('/');
 }

@@ -2083,7 +2083,8 @@ type RevokeTokenRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The user.
 	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	// The id of the token. Empty: all tokens of the user.
+	// The id of the token. Empty: all tokens of the user. Without a room, that also ends the
+	// user's logins, tickets and devices, and the invitations and reset links that the user has made.
 	TokenId string `protobuf:"bytes,2,opt,name=token_id,json=tokenId,proto3" json:"token_id,omitempty"`
 	// Only webhooks of this room. A moderator revokes those of others, too.
 	Room          string `protobuf:"bytes,3,opt,name=room,proto3" json:"room,omitempty"`

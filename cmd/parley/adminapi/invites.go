@@ -57,4 +57,6 @@ type Reset struct {
 	User    string    `json:"user"`
 	Expires time.Time `json:"expires"` // in the cluster's time
 	Link    string    `json:"link"`    // opens the web client, which asks for the new password
+
+	Webhooks []Token `json:"webhooks,omitempty"` // those of the user, which the link keeps
 }

@@ -1,10 +1,7 @@
 package adminapi
 
 import (
-	"time"
-
 	"github.com/parley-chat/parley/api/parley"
-	"github.com/parley-chat/parley/fsm"
 )
 
 var (
@@ -16,9 +13,6 @@ var (
 
 	// TurnOffSSO turns SSO off. Passwords, tokens and SSO identities stay.
 	TurnOffSSO = newAction[None, SSO]("sso-off")
-
-	// RevokeSince lists or revokes the credentials that were created since a break-in.
-	RevokeSince = newAction[RevokeSinceRequest, Revocation]("sso-revoke")
 
 	// SyncStaff disables the SSO users who are not in a list of staff.
 	SyncStaff = newAction[SyncRequest, Sync]("sso-sync")
@@ -41,12 +35,6 @@ type SSOProvider struct {
 	Claims                []string `json:"claims"` // each as NAME=VALUE
 	TrustEmail            bool     `json:"trust_email"`
 	TrustEmailForReserved bool     `json:"trust_email_for_reserved"`
-}
-
-// RevokeSinceRequest is the request of [RevokeSince].
-type RevokeSinceRequest struct {
-	Since time.Time `json:"since"` // when the break-in may have begun
-	Yes   bool      `json:"yes"`   // revoke the credentials, instead of only listing them
 }
 
 // SyncRequest is the request of [SyncStaff].
@@ -83,14 +71,6 @@ type SSOIdentity struct {
 	User    string `json:"user"`
 	Address string `json:"address"`
 	Linked  bool   `json:"linked"` // the user has a person already; otherwise it is reserved for the address
-}
-
-// Revocation is the result of [RevokeSince].
-type Revocation struct {
-	Since       time.Time            `json:"since"`
-	Revoked     bool                 `json:"revoked"`     // false without RevokeSinceRequest.Yes: nothing has changed
-	Credentials []fsm.NewCredentials `json:"credentials"` // as found just before the revocation
-	Linked      []string             `json:"linked"`      // the users who were linked since then; they stay
 }
 
 // Sync is the result of [SyncStaff].

@@ -24,8 +24,8 @@ var (
 	// EraseMessages erases one batch of the messages that a user has written.
 	EraseMessages = newAction[EraseRequest, Erased]("user-erase")
 
-	// SetPassword replaces a user's password.
-	SetPassword = newAction[PasswordRequest, UserName]("user-password")
+	// SetPassword replaces a user's password, and can lock a thief out of the account.
+	SetPassword = newAction[PasswordRequest, NewPassword]("user-password")
 
 	// PromoteUser makes a user an administrator.
 	PromoteUser = newAction[UserName, UserName]("user-promote")
@@ -64,7 +64,17 @@ type EraseRequest struct {
 type PasswordRequest struct {
 	User         string `json:"user"`
 	Password     string `json:"password" log:"secret"`
-	RevokeTokens bool   `json:"revoke_tokens"`
+	RevokeTokens bool   `json:"revoke_tokens"` // makes it a parley.Lockout
+}
+
+// NewPassword is the result of [SetPassword]. Without RevokeTokens, it has only the user.
+type NewPassword struct {
+	User    string          `json:"user"`
+	Lockout *parley.Lockout `json:"lockout,omitempty"`
+
+	// These are as found just before the lockout.
+	Webhooks   []Token `json:"webhooks,omitempty"`
+	SSOAddress string  `json:"sso_address,omitempty"`
 }
 
 // Administrators is the result of [ListAdministrators].

@@ -43,6 +43,7 @@ func (v *server) adminHandlers() []adminHandler {
 
 		handle(adminapi.ListTokens, v.listTokens),
 		handle(adminapi.RevokeToken, v.revokeToken),
+		handle(adminapi.RevokeSince, v.revokeSince),
 
 		handle(adminapi.AddInvite, v.addInvite),
 		handle(adminapi.ListInvites, v.listInvites),
@@ -60,7 +61,6 @@ func (v *server) adminHandlers() []adminHandler {
 		handle(adminapi.GetSSO, v.getSSO),
 		handle(adminapi.SetSSO, v.setSSO),
 		handle(adminapi.TurnOffSSO, v.turnOffSSO),
-		handle(adminapi.RevokeSince, v.revokeSince),
 		handle(adminapi.SyncStaff, v.syncStaff),
 		handle(adminapi.LinkUser, v.linkUser),
 		handle(adminapi.UnlinkUser, v.unlinkUser),

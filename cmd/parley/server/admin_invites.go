@@ -63,10 +63,14 @@ func (v *server) addReset(ctx context.Context, req adminapi.ResetRequest) (admin
 	if err != nil {
 		return adminapi.Reset{}, err
 	}
+	webhooks, err := v.tokens(ctx, req.User, true)
+	if err != nil {
+		return adminapi.Reset{}, err
+	}
 	code, hash := parley.NewReset()
 	r, err := v.do(ctx, parley.AddReset{User: req.User, Hash: hash, Lifetime: lifetime})
 	link := v.webClientURL() + "/#reset=" + string(code) + "&user=" + url.QueryEscape(req.User)
-	return adminapi.Reset{User: req.User, Expires: r.Expires, Link: link}, err
+	return adminapi.Reset{User: req.User, Expires: r.Expires, Link: link, Webhooks: webhooks}, err
 }
 
 func (v *server) revokeInvite(ctx context.Context, req adminapi.InviteID) (adminapi.Revoked, error) {

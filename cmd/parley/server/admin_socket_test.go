@@ -50,8 +50,8 @@ func TestEveryAdminActionHasOneHandler(t *testing.T) {
 }
 
 func TestAuditLineHasTheRequestWithoutItsSecret(t *testing.T) {
-	handler := handle(adminapi.SetPassword, func(context.Context, adminapi.PasswordRequest) (adminapi.UserName, error) {
-		return adminapi.UserName{}, nil
+	handler := handle(adminapi.SetPassword, func(context.Context, adminapi.PasswordRequest) (adminapi.NewPassword, error) {
+		return adminapi.NewPassword{}, nil
 	})
 	for body, want := range map[string]string{
 		`{"user":"ann","password":"hunter2"}`:               "msg=audit args.user=ann result=ok",

@@ -6,7 +6,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/cmd/parley/adminapi"
@@ -88,30 +87,6 @@ func (v *server) linkUser(ctx context.Context, req adminapi.LinkRequest) (admina
 	}
 	account, err := v.node.Account(req.User)
 	return adminapi.SSOIdentity{User: account.Name, Address: account.SSOAddress, Linked: account.SSOLinked}, err
-}
-
-// revokeSince lists what a [parley.RevokeSince] ends, and runs it if req.Yes is set.
-func (v *server) revokeSince(ctx context.Context, req adminapi.RevokeSinceRequest) (adminapi.Revocation, error) {
-	r := adminapi.Revocation{Since: req.Since, Revoked: req.Yes, Linked: []string{}}
-	err := v.catchUp(ctx)
-	if err != nil {
-		return r, err
-	}
-	if now := v.node.Now(); req.Since.IsZero() || req.Since.After(now) {
-		return r, parley.Errorf(parley.CodeBadRequest, "since: name a time before the break-in; it is now %s UTC", now.UTC().Format(time.DateTime))
-	}
-	if r.Credentials, err = v.node.CredentialsSince(req.Since); err != nil {
-		return r, err
-	}
-	for _, id := range v.node.SSOIdentities() {
-		if !id.Created.Before(req.Since) {
-			r.Linked = append(r.Linked, id.User)
-		}
-	}
-	if req.Yes {
-		_, err = v.do(ctx, parley.RevokeSince{Since: req.Since})
-	}
-	return r, err
 }
 
 func (v *server) unlinkUser(ctx context.Context, req adminapi.UserName) (adminapi.UserName, error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/cmd/parley/adminapi"
@@ -43,4 +44,24 @@ func hintAtRoom(err error, user string) error {
 		return err
 	}
 	return fmt.Errorf("%w; for the webhooks of a deleted user, give their room instead", err)
+}
+
+// revokeSince lists what a [parley.RevokeSince] ends, and runs it if req.Yes is set.
+func (v *server) revokeSince(ctx context.Context, req adminapi.RevokeSinceRequest) (adminapi.Revocation, error) {
+	r := adminapi.Revocation{Since: req.Since, Revoked: req.Yes}
+	err := v.catchUp(ctx)
+	if err != nil {
+		return r, err
+	}
+	if now := v.node.Now(); req.Since.IsZero() || req.Since.After(now) {
+		return r, parley.Errorf(parley.CodeBadRequest, "since: name a time before the break-in; it is now %s UTC", now.UTC().Format(time.DateTime))
+	}
+	if r.Credentials, err = v.node.CredentialsSince(req.Since); err != nil {
+		return r, err
+	}
+	r.SSOWasOn, r.Administrators = v.node.SSOSettings().On(), v.node.Administrators()
+	if req.Yes {
+		_, err = v.do(ctx, parley.RevokeSince{Since: req.Since})
+	}
+	return r, err
 }

@@ -132,18 +132,22 @@ func (v *server) eraseMessages(ctx context.Context, req adminapi.EraseRequest) (
 	return adminapi.Erased{Messages: e.Messages, Bytes: e.Bytes, Next: e.Next}, err
 }
 
-func (v *server) setPassword(ctx context.Context, req adminapi.PasswordRequest) (adminapi.UserName, error) {
-	user := adminapi.UserName{User: req.User}
-	_, err := v.do(ctx, parley.SetPassword{User: req.User, New: parley.Secret(req.Password)})
-	if err != nil || !req.RevokeTokens {
-		return user, err
+func (v *server) setPassword(ctx context.Context, req adminapi.PasswordRequest) (adminapi.NewPassword, error) {
+	result := adminapi.NewPassword{User: req.User}
+	if req.RevokeTokens {
+		webhooks, err := v.tokens(ctx, req.User, true)
+		if err != nil {
+			return result, err
+		}
+		account, err := v.node.Account(req.User)
+		if err != nil {
+			return result, err
+		}
+		result.Webhooks, result.SSOAddress = webhooks, account.SSOAddress
 	}
-	// Revoke after the change, because until then the old password could create new tokens.
-	if _, err := v.do(ctx, parley.RevokeToken{User: req.User}); err != nil {
-		return user, parley.Errorf(parley.CodeOf(err), "the password is set, but the tokens may still be valid: %v", err).
-			WithReason(parley.ReasonOf(err))
-	}
-	return user, nil
+	r, err := v.do(ctx, parley.SetPassword{User: req.User, New: parley.Secret(req.Password), LockOut: req.RevokeTokens})
+	result.Lockout = r.Lockout
+	return result, err
 }
 
 func (v *server) promoteUser(ctx context.Context, req adminapi.UserName) (adminapi.UserName, error) {

@@ -141,7 +141,7 @@ func (v *server) start(ctx context.Context) (err error) {
 		return fmt.Errorf("certificate for clients: %w", err)
 	}
 	v.auth = auth.New(auth.Config{
-		Cluster: v.node, Logger: v.log, Metrics: v.reg,
+		Cluster: v.node, Node: v.settings.Node.Name, Logger: v.log, Metrics: v.reg,
 	})
 	v.adminSession = parley.NewSession(v.auth.Root())
 	v.budget = transport.NewBudget(v.node.Leadership)

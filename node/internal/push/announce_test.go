@@ -1,6 +1,7 @@
 package push
 
 import (
+	"fmt"
 	"net/http"
 	"sync/atomic"
 	"testing"
@@ -13,10 +14,23 @@ import (
 var resetHash = parley.Hash{7}
 
 const resetNotification = "Bob < Your password is being reset: Somebody uses a link from Ann to set a new password for Bob. " +
-	"This device is logged out, and gets no more notifications."
+	"This device is about to be logged out."
+
+// removalNotification is followed by the cause.
+const removalNotification = "Bob < This device was removed: It gets no more notifications or pages for Bob, because "
+
+// skipAnnouncements ends the pending announcements before the leader's next step sees them.
+func (w *world) skipAnnouncements() {
+	for _, a := range w.state.Announcements() {
+		var b fsm.Batch
+		b.AddProgress(fsm.NotificationProgress{Announced: []fsm.Announced{a.Done()}})
+		w.apply(&b)
+	}
+}
 
 // beginReset presents a reset link that Ann has made for Bob.
 func (w *world) beginReset() {
+	w.announces = true
 	w.do("admin", parley.SetAdministrator{User: "Ann", Administrator: true})
 	w.do("Ann", parley.AddReset{User: "Bob", Hash: resetHash, Lifetime: time.Hour})
 	w.do("", parley.BeginReset{User: "Bob", Hash: resetHash})
@@ -44,6 +58,7 @@ func TestResetNotifiesDevicesBeforeItRemovesThem(t *testing.T) {
 		if devices := w.profile("Bob").Devices; len(devices) > 0 {
 			t.Errorf("Bob still has %+v", devices)
 		}
+		w.want(1, removalNotification+"your password was reset with a link from Ann.")
 		w.wantIdle()
 	})
 }
@@ -78,9 +93,63 @@ func TestResetGoesOnWithoutPushService(t *testing.T) {
 		w.serveOther(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 		w.subscribe("Bob", "other.test")
 		w.beginReset()
-		w.want(int(announceFor/time.Second) - 1)
+		w.want(int(announceResetFor/time.Second) - 1)
 		w.wantResetFinishes(false)
 		w.want(3)
 		w.wantResetFinishes(true)
+	})
+}
+
+func TestRemovedDeviceGetsALastNotification(t *testing.T) {
+	for cause, remove := range map[string]func(*world){
+		"somebody who is logged in as that user has removed it.": func(w *world) { w.set("Bob", phone, "") },
+		"all your tokens were revoked.":                          func(w *world) { w.do("Bob", parley.RevokeToken{User: "Bob"}) },
+		"the user was deleted.":                                  func(w *world) { w.do("admin", parley.DeleteUser{Name: "Bob"}) },
+		"root has replaced your password.": func(w *world) {
+			w.do("admin", parley.StorePassword{User: "Bob", Verifier: "new", LockOut: true})
+		},
+		"root has removed all recent devices after a break-in.": func(w *world) { w.do("admin", parley.RevokeSince{}) },
+	} {
+		inWorld(t, func(w *world) {
+			w.set("Cy", phone, "") // so that notifications are off once Bob's device is gone
+			w.announces = true
+			remove(w)
+			w.want(1, removalNotification+cause)
+			w.wantIdle()
+		})
+	}
+}
+
+// While no leader sends anything, the thief tries to push the news out of the queue, and replaces the owner's phone.
+func TestThiefCannotSuppressAnnouncements(t *testing.T) {
+	inWorld(t, func(w *world) {
+		var requests atomic.Int32
+		w.serveOther(func(http.ResponseWriter, *http.Request) { requests.Add(1) })
+		closed := w.state.Policy()
+		closed.Auth, closed.Registration = parley.AuthRequired, parley.RegistrationInvite
+		w.do("admin", parley.SetPolicy{Change: closed.AsChange()})
+		w.do("admin", parley.SetSSO{Provider: parley.SSOProvider{Name: "Acme", Issuer: "https://sso.test", ClientID: "parley"}})
+		w.crash()
+		w.announces = true
+		w.set("Bob", parley.ItemQuiet, "00:00-23:59 UTC")
+		thief := parley.SSOPerson{Setup: w.state.SSOSettings().Setup, Subject: "1", Address: "thief@example.org"}
+		w.do("Bob", parley.StoreSSOIdentity{User: "Bob", Person: thief})
+		for _, item := range []string{parley.ItemDevice + "thief", phone} {
+			for i := range 100 {
+				w.set("Bob", item, fmt.Sprintf(`{"endpoint":"https://other.test/%d"}`, i))
+			}
+		}
+		if pending := len(w.state.Announcements()); pending > 30 {
+			t.Errorf("%d announcements are pending for one user", pending)
+		}
+		w.lead()
+		const advice = "If that was not you, tell an administrator."
+		w.want(70,
+			"Bob < New SSO identity: Your account is now linked to the SSO identity of thief@example.org. If that is not you, tell an administrator.",
+			"Bob < New device: A device at other.test now gets the notifications for Bob. "+advice+" This is the latest of 100 such changes.",
+			"Bob < This device was removed: A device at other.test gets the notifications for Bob in its place. "+advice)
+		if n := requests.Load(); n >= int32(announceRate.Burst) {
+			t.Errorf("the thief has caused %d requests to his own devices", n)
+		}
 	})
 }

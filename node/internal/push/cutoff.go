@@ -131,7 +131,14 @@ func (s *Sender) deliverWarning(ctx context.Context, node string, user fsm.Subsc
 	j := s.newJob(jobCutOff, user.User, device)
 	// A phone makes no sound for a tag that it already shows, so each warning has its own.
 	j.Warning = cutOffWarning{Node: node, Room: user.Room, Tag: parley.MessageID(rand.Int64())}
-	s.notifyDirectly(ctx, device, j)
+	d, _ := parley.ParseDevice(device.Value)
+	switch a := s.postUntilAnswered(ctx, s.serviceOf(d), d, j); {
+	case a.accepted():
+		s.count(sent)
+	case a.Text != "":
+		s.count(lost)
+		s.warn("cannot tell a device that this node is cut off", "user", user.User, "service", s.serviceOf(d), "status", a.Text)
+	}
 }
 
 // cutOffWarning is the part of a job that only such a warning has.

@@ -20,6 +20,8 @@ type job struct {
 	Device string `json:"device"` // the key of the device's item in the user's profile
 	Digest string `json:"digest"` // of the item's value, so that no answer is blamed on a device that it has replaced
 
+	Announcement fsm.AnnouncementID `json:"announcement,omitzero"` // only for jobAnnounce
+
 	// Only a notification and a withdrawal have these; see key and record.
 	Mailbox  string           `json:"mailbox,omitempty"`
 	Message  parley.MessageID `json:"message,omitempty"`
@@ -35,7 +37,7 @@ type jobKind string
 const (
 	jobNotify   jobKind = "notify"   // notify of a message
 	jobWithdraw jobKind = "withdraw" // withdraw a reminder
-	jobReset    jobKind = "reset"    // announce a password reset
+	jobAnnounce jobKind = "announce" // announce a change to the account
 	jobCutOff   jobKind = "cutoff"   // warn that a node cannot page
 	jobTest     jobKind = "test"     // send a test notification
 	jobExempt   jobKind = "exempt"   // ask ntfy whether its rate limit applies to the node
@@ -54,6 +56,9 @@ func (j job) key() key {
 
 // perform makes the request of a job from this node. The answer is zero if it is no longer wanted.
 func (s *Sender) perform(ctx context.Context, j job) (answer, error) {
+	if j.Kind == jobAnnounce { // its device may be gone from the profile
+		return s.postAnnouncement(ctx, j.Announcement), nil
+	}
 	stored, found := s.State.Device(j.User, j.Device)
 	device, _ := parley.ParseDevice(stored.Value)
 	if !found || digestOf(stored.Item) != j.Digest || s.serviceOf(device) == "" {
@@ -66,8 +71,6 @@ func (s *Sender) perform(ctx context.Context, j job) (answer, error) {
 		n, err = s.compose(j, device)
 	case jobWithdraw:
 		n = s.composeWithdrawal(j)
-	case jobReset:
-		n = s.composeReset(j.User)
 	case jobCutOff:
 		n = j.Warning.compose()
 	case jobTest:

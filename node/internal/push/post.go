@@ -27,7 +27,7 @@ type Notification struct {
 	Urgent       bool             `json:"urgent,omitempty"`
 	Renotify     bool             `json:"renotify,omitempty"` // sound again, even if a notification with this tag is still shown
 	Silent       bool             `json:"silent,omitempty"`
-	Reset        bool             `json:"reset,omitempty"` // it announces a password reset, so it must outlast the login
+	Account      bool             `json:"account,omitempty"` // it announces a change to the account, so it must outlast the login
 
 	// Alerts says that it is about the alerts of a webhook, so that Tag is not the ID of a message.
 	Alerts    bool                  `json:"alerts,omitempty"`

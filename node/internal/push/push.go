@@ -13,7 +13,7 @@
 // Urgent messages and alerts do not wait for that. When one has changed, or a push service has answered for
 // one, it takes an early step, which does only what concerns them.
 //
-// It also notifies the devices of a user before a password reset removes them (announce.go). Only the
+// It also tells the devices of a user of changes to the account, such as a new device (announce.go). Only the
 // warnings of a node that is cut off need no leader (cutoff.go).
 //
 // Delivery is at least once. Nothing is sent before its pending delivery is replicated, and that
@@ -140,11 +140,12 @@ type term struct {
 	probing  map[deviceKey]bool           // the failing devices that have an attempt in flight
 	sentAt   map[notificationID]time.Time // recently delivered notifications, for deduplication
 
-	announcing map[fsm.AnnouncedReset]bool // the password resets whose devices are being notified
+	announcing     map[fsm.AnnouncementID]string // the announcements that are under way, with their push services
+	announceLimits map[string]fair.TokenBucket   // by user; see announceRate
 
 	mu        sync.Mutex
-	results   []*attempt           // finished attempts that the next step collects; guarded by mu
-	announced []fsm.AnnouncedReset // those of announcing that are finished; guarded by mu
+	results   []*attempt      // finished attempts that the next step collects; guarded by mu
+	announced []fsm.Announced // those of announcing that are finished; guarded by mu
 }
 
 // Run sends notifications until ctx is done or store fails. The state must have applied all entries
@@ -167,7 +168,9 @@ func (s *Sender) Run(ctx context.Context, store func(fsm.NotificationProgress) e
 		sending:      make(map[notificationID]bool),
 		probing:      make(map[deviceKey]bool),
 		sentAt:       make(map[notificationID]time.Time),
-		announcing:   make(map[fsm.AnnouncedReset]bool),
+
+		announcing:     make(map[fsm.AnnouncementID]string),
+		announceLimits: make(map[string]fair.TokenBucket),
 	}
 	defer s.client.CloseIdleConnections()
 	defer t.running.Wait()
@@ -202,7 +205,7 @@ func (t *term) step(ctx context.Context) error {
 	if a.Key == "" && t.State.Policy().PushHosts != "" {
 		return t.createVAPIDKeys()
 	}
-	if err := t.announceResets(ctx); err != nil {
+	if err := t.announce(ctx); err != nil {
 		return err
 	}
 	if !a.On {

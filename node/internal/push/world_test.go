@@ -34,6 +34,8 @@ type world struct {
 	crash   func()
 	seen    int // how many notifications the test has already checked
 
+	announces bool // whether devices hear of changes to their account, which would distract from most tests
+
 	mu     sync.Mutex
 	other  http.HandlerFunc // answers for all hosts but push.test
 	refuse func() bool      // reports whether the leader's next command should fail
@@ -126,6 +128,9 @@ func (w *world) do(user string, c parley.Command) parley.Result {
 	r, answered := b.Add(parley.Request{As: w.actors[user], Command: c})
 	if !answered {
 		r = w.apply(&b)
+	}
+	if !w.announces {
+		w.skipAnnouncements()
 	}
 	if r.Code != parley.CodeOK {
 		w.Fatalf("%+v: %v", c, r.Err())

@@ -79,17 +79,26 @@ func (r *adminCmd) resetCmd() *cobra.Command {
 		Short: "Create a link with which a user sets a new password, and print it, once",
 		Long: `Reset creates a link to the web client, with which a user sets a new password. It works once,
 and replaces the user's previous link. When it is used, the user's devices are notified. Then
-they are removed, and all logins and tokens of the user end, except webhooks.
+they are removed, and all logins and tokens of the user end, and so does an SSO identity that
+was linked with a password. The user's webhooks remain, and the command lists them.
 
 There are no reset links for administrators: use 'parley admin passwd'.`,
 		Args: cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request := adminapi.ResetRequest{User: args[0], Expires: expires}
-			return runAction(cmd, r, adminapi.AddReset, request, func(res adminapi.Reset) error { return r.printLink(res.Link, res.Expires) })
+			return runAction(cmd, r, adminapi.AddReset, request, r.showReset)
 		},
 	}
 	cmd.Flags().StringVar(&expires, "expires", "1d", "`duration` after which it expires, such as 12h; at most 7d")
 	return cmd
+}
+
+func (r *adminCmd) showReset(res adminapi.Reset) error {
+	if err := r.printLink(res.Link, res.Expires); err != nil || len(res.Webhooks) == 0 {
+		return err
+	}
+	fmt.Fprintln(r.Stderr, "webhooks that stay valid; after a theft, revoke them with 'parley admin revoke USER ID':")
+	return cli.PrintTokens(r.Stderr, res.Webhooks)
 }
 
 // printLink prints a link alone on stdout, so that scripts can take it, and its expiry on stderr.

@@ -51,7 +51,10 @@ So remove a dead node first.`,
 The command is refused unless a majority of the remaining voters is reachable.
 
 The cluster never trusts the node's key again, deletes all unused join tokens, and replaces
-its secrets. The name can join again, with an empty data directory.`,
+its secrets. All logins by ticket end, and so do the invitations and reset links that were made
+at that node. The name can join again, with an empty data directory.
+
+After a theft, 'parley admin revoke --since TIME' is the second step.`,
 			Args: cli.ExactArgs("the member's name"),
 			RunE: func(cmd *cobra.Command, args []string) error {
 				return runAction(cmd, r, adminapi.RemoveMember, adminapi.NodeName{Node: args[0]}, r.showRemoval)
@@ -69,15 +72,19 @@ func (r *adminCmd) showToken(t adminapi.JoinToken) error {
 }
 
 // stolenAdvice is what is left to do after the removal of a stolen node, whose name is its argument.
-const stolenAdvice = `Stop %[1]s and delete its data. If its machine was stolen:
+const stolenAdvice = `All logins by ticket have ended, and so have the invitations and reset links that were made at %[1]s.
+Stop %[1]s and delete its data. If its machine was stolen:
   - Check the remaining nodes, and the roles in 'parley admin users'. The thief may have added his own.
+  - Then run 'parley admin revoke --since TIME', with a time before the theft. Until you do, the
+    thief keeps the passwords, tokens and devices that he has made.
   - Delete the DNS records that point to %[1]s.
   - Discard the join commands that were not used yet. They lead to %[1]s, which knows their tokens.
   - Replace and revoke a certificate that you have uploaded or given with --client-cert.
   - If the nodes have a --join-secret, change it on all of them. With it, the thief can join again.
   - With single sign-on, get a new client secret from the provider, and set it.
   - The thief still has all messages and files up to now, the password hashes, the URLs of
-    devices, and the key for Web Push. Tell the users to change their passwords.
+    devices, and the key for Web Push. Tell the users to change their passwords, and their URLs
+    for ntfy and Gotify.
 `
 
 // unawareAdvice has the removed node and the nodes that have not stored its removal as arguments.

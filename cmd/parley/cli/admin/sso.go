@@ -8,16 +8,11 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"text/tabwriter"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli"
-	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/name"
-	"github.com/parley-chat/parley/internal/transcript"
 )
 
 func (r *adminCmd) ssoCmd() *cobra.Command {
@@ -34,14 +29,14 @@ Parley needs the provider only for SSO logins. Passwords and tokens work while i
 			return runAction(cmd, r, adminapi.GetSSO, adminapi.None{}, r.showSSO)
 		},
 	}
-	cmd.AddCommand(r.setSSOCmd(), r.revokeSinceCmd(), &cobra.Command{
+	cmd.AddCommand(r.setSSOCmd(), &cobra.Command{
 		Use:   "off",
 		Short: "Turn off single sign-on; passwords, tokens and SSO identities stay",
 		Args:  cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runRestriction(cmd, r, adminapi.TurnOffSSO, adminapi.None{}, func(adminapi.SSO) error {
 				_, err := fmt.Fprintln(r.Stdout, "single sign-on is off\n"+
-					"Passwords and tokens still work. After a break-in, see 'parley admin sso revoke --help'.")
+					"Passwords and tokens still work. After a break-in, see 'parley admin revoke --help'.")
 				return err
 			})
 		},
@@ -175,74 +170,6 @@ func (r *adminCmd) showSSO(c adminapi.SSO) error {
 		lines = append(lines, "  "+uri)
 	}
 	return cli.PrintNames(r.Stdout, lines)
-}
-
-func (r *adminCmd) revokeSinceCmd() *cobra.Command {
-	var since string
-	var yes bool
-	cmd := &cobra.Command{
-		Use:   "revoke --since TIME",
-		Short: "After a break-in at the provider, end all passwords and tokens made since then",
-		Long: `Revoke locks out an intruder who has controlled the identity provider. In one step, it turns
-off SSO, and ends every password, token, webhook and device that was made since TIME, and
-the invitations and reset links of administrators. This includes users without an SSO identity,
-whom an intruder can reach through an administrator. Older passwords and tokens stay.
-
-Without --yes, it only lists what would end.`,
-		Args: cli.ExactArgs(),
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			t, err := transcript.ParseTime(since, time.Now())
-			if err != nil {
-				return cli.Usagef("--since: %w", err)
-			}
-			args := adminapi.RevokeSinceRequest{Since: t, Yes: yes}
-			if !yes {
-				return runAction(cmd, r, adminapi.RevokeSince, args, r.showRevocation)
-			}
-			return runRestriction(cmd, r, adminapi.RevokeSince, args, r.showRevocation)
-		},
-	}
-	cmd.Flags().StringVar(&since, "since", "", "a `time` before the break-in, such as "+transcript.TimeExamples)
-	cmd.Flags().BoolVar(&yes, "yes", false, "end what the command lists")
-	return cmd
-}
-
-func (r *adminCmd) showRevocation(rev adminapi.Revocation) error {
-	w := tabwriter.NewWriter(r.Stdout, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "made since %s UTC:\n", rev.Since.UTC().Format(time.DateTime))
-	for _, c := range rev.Credentials {
-		fmt.Fprintf(w, "  %s\t%s\n", cli.Escape(c.Name), describeCredentials(c))
-	}
-	if len(rev.Credentials) == 0 {
-		fmt.Fprintln(w, "  no password, token, webhook or device")
-	}
-	if len(rev.Linked) > 0 {
-		fmt.Fprintf(w, "linked since then, so check who they are: %s\n", cli.Escape(strings.Join(rev.Linked, ", ")))
-	}
-	if rev.Revoked {
-		fmt.Fprintln(w, "These credentials have ended, with the invitations and reset links of administrators. Single sign-on is off.\n"+
-			"Anyone who has lost a password needs 'parley admin reset USER', or 'parley admin passwd USER'.\n"+
-			"Replace each webhook that has ended, or its alerts are lost: see 'parley token issue --help'.")
-	} else {
-		fmt.Fprintln(w, "Nothing has changed. --yes ends these credentials, and turns single sign-on off.")
-	}
-	return w.Flush()
-}
-
-func describeCredentials(c fsm.NewCredentials) string {
-	var has []string
-	if c.Password {
-		has = append(has, "password")
-	}
-	if name.IsRoom(c.Name) {
-		has = append(has, fmt.Sprintf("webhooks: %d, with the labels %q", c.Tokens, c.Labels))
-	} else if c.Tokens > 0 {
-		has = append(has, fmt.Sprintf("tokens: %d", c.Tokens))
-	}
-	if c.Devices > 0 {
-		has = append(has, fmt.Sprintf("devices: %d", c.Devices))
-	}
-	return strings.Join(has, ", ")
 }
 
 func (r *adminCmd) linkCmd() *cobra.Command {

@@ -37,14 +37,7 @@ func (r *adminCmd) userCmds() []*cobra.Command {
 				})
 			},
 		},
-		&cobra.Command{
-			Use:   "revoke USER|ROOM TOKEN",
-			Short: "Revoke a token, by the id that 'parley admin tokens' shows",
-			Args:  cli.ExactArgs("the user's or the room's name", "the token's id"),
-			RunE: func(cmd *cobra.Command, args []string) error {
-				return runRestriction(cmd, r, adminapi.RevokeToken, adminapi.RevokeTokenRequest{User: args[0], ID: args[1]}, r.showRevoked)
-			},
-		},
+		r.revokeCmd(),
 	}
 }
 
@@ -389,7 +382,11 @@ func (r *adminCmd) passwdCmd() *cobra.Command {
 		Use:   "passwd USER",
 		Short: "Set a user's password",
 		Long: `Passwd sets the password of a user. You type it, or it comes from PARLEY_NEW_PASSWORD.
-All logins with the old password end. Tokens stay valid, unless you give --tokens.`,
+All logins with the old password end. Tokens stay valid.
+
+With --tokens, it locks a thief out of the account. It also ends the user's tokens, webhooks,
+tickets, open connections and devices, the invitations and reset links that the user has made,
+and an SSO identity that was linked with a password. It prints what has ended and what remains.`,
 		Args: cli.ExactArgs("the user's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			l := cli.LoginFlags{Prompt: cli.SecretPrompt(r.Stdin, r.Stderr)}
@@ -398,11 +395,29 @@ All logins with the old password end. Tokens stay valid, unless you give --token
 				return err
 			}
 			request := adminapi.PasswordRequest{User: args[0], Password: string(password), RevokeTokens: tokens}
-			return runRestriction(cmd, r, adminapi.SetPassword, request, r.showUser("password of %s set"))
+			return runRestriction(cmd, r, adminapi.SetPassword, request, r.showNewPassword)
 		},
 	}
 	cmd.Flags().StringVar(&file, "new-password-file", "",
 		"`file` with the new password, instead of PARLEY_NEW_PASSWORD")
-	cmd.Flags().BoolVar(&tokens, "tokens", false, "also revoke all tokens of the user")
+	cmd.Flags().BoolVar(&tokens, "tokens", false, "lock a thief out: also end the user's tokens, webhooks, devices and links")
 	return cmd
+}
+
+func (r *adminCmd) showNewPassword(p adminapi.NewPassword) error {
+	if err := r.printValue("password of %s set", p.User); err != nil || p.Lockout == nil {
+		return err
+	}
+	fmt.Fprintln(r.Stdout, cli.DescribeLockout(*p.Lockout))
+	person := cmp.Or(cli.Escape(p.SSOAddress), "a person without a verified address")
+	switch {
+	case p.Lockout.Ended.SSOIdentity:
+		fmt.Fprintf(r.Stdout, "The SSO identity was that of %s. Until the owner links one again, 'parley admin sync' ignores this user.\n", person)
+	case p.Lockout.Remain.SSOIdentity:
+		fmt.Fprintf(r.Stdout, "The SSO identity is that of %s. If the thief controls it, run 'parley admin unlink', and then this command again.\n", person)
+	}
+	if len(p.Webhooks) > 0 {
+		fmt.Fprintln(r.Stdout, "revoked webhooks:")
+	}
+	return cli.PrintTokens(r.Stdout, p.Webhooks)
 }

@@ -113,14 +113,22 @@ func newTokenListCmd(a *cli.App) *cobra.Command {
 	return cmd
 }
 
+const passwordRemains = "The password and any SSO identity remain. If a thief may have known the password, " +
+	"ask an administrator for a reset link, or root for 'parley admin passwd USER --tokens'."
+
 func newTokenRevokeCmd(a *cli.App) *cobra.Command {
 	q := &cli.ClientCmd{App: a}
 	var all bool
 	var room string
 	cmd := &cobra.Command{
 		Use:   "revoke [ID]",
-		Short: "Revoke a token",
-		Args:  cli.MaxArgs(1),
+		Short: "Revoke a token, or log out everywhere",
+		Long: `Revoke ends one token, and removes the devices that it has added.
+
+With --all, it locks out the thief of a token. It ends all your tokens, webhooks, tickets, open
+connections and devices, and the invitations and reset links that you have made. Your password
+and your SSO identity remain. With --room, --all revokes only webhooks of that room.`,
+		Args: cli.MaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var id parley.TokenID
 			var err error
@@ -134,7 +142,7 @@ func newTokenRevokeCmd(a *cli.App) *cobra.Command {
 			}
 			return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, s cli.Session) error {
 				unreachable := unreachableNodes(ctx, c) // first, because the revocation may end this login
-				_, err := s.Do(ctx, parley.RevokeToken{User: user, ID: id, Room: room})
+				r, err := s.Do(ctx, parley.RevokeToken{User: user, ID: id, Room: room})
 				if parley.CodeOf(err) == parley.CodeNoSuchToken && room == "" {
 					err = fmt.Errorf("%w; for a webhook that somebody else has created, add --room '#ROOM'", err)
 				}
@@ -143,12 +151,16 @@ func newTokenRevokeCmd(a *cli.App) *cobra.Command {
 						"lets people read with the revoked tokens. If one was stolen, tell an administrator.\n",
 						cli.Escape(strings.Join(unreachable, ", ")))
 				}
+				if r.Lockout != nil {
+					answer := map[string]any{"user": user, "lockout": r.Lockout}
+					return q.PrintResult(err, answer, "revoked\n%s\n%s", cli.DescribeLockout(*r.Lockout), passwordRemains)
+				}
 				return q.PrintResult(err, map[string]any{"user": user}, "revoked")
 			})
 		},
 	}
 	q.AddFlags(cmd)
-	cmd.Flags().BoolVar(&all, "all", false, "revoke all tokens of the user")
+	cmd.Flags().BoolVar(&all, "all", false, "end all tokens, webhooks, connections, devices and links of the user")
 	cmd.Flags().StringVar(&room, "room", "", "only webhooks of this `room`; a moderator can revoke those of others")
 	return cmd
 }
