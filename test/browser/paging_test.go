@@ -98,8 +98,7 @@ func TestPaging(t *testing.T) {
 
 	anouk.Do(click(".me"), typeInto("[name=newPassword]", "her own password\r"))
 	anouk.sees("#account", "The password is saved")
-	anouk.Do(click("#account > button:last-child"))
-	anouk.sees(".confirm", "That removes devices, which then get no urgent messages: ntfy.")
+	anouk.Do(click("#account > button:last-child"), visible("#enter")) // it asks nothing, because her ntfy stays
 
 	// Monitoring can page.
 	mara.Do(click(".fold"), click("#hooks summary"), typeInto("#hooks [name=label]", "Grafana"), click("#hooks [name=urgent]"), click("#hooks .go"))
