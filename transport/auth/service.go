@@ -328,6 +328,9 @@ func (s *service) checkConfirmLink(ctx context.Context, secret parley.Secret) (p
 	if _, err := s.auth.cluster.Get(ctx, parley.GetPolicy{}); err != nil {
 		return parley.Result{}, err
 	}
+	if err := s.checkLogin(); err != nil { // as for any other command, that comes first
+		return parley.Refusal(err), nil
+	}
 	return s.auth.cluster.CheckConfirmLink(secret), nil
 }
 
