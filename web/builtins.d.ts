@@ -2,6 +2,7 @@
 
 interface Array<T> {
   findLast(test: (value: T) => unknown): T | undefined;
+  findLastIndex(test: (value: T) => unknown): number;
   toReversed(): T[];
   toSorted(compare?: (a: T, b: T) => number): T[];
 }

@@ -11,7 +11,7 @@ import { noteDelivered, openOutbox, startOutbox } from './api/outbox.js';
 import { watch } from './api/watch.js';
 import { throttle } from './lib/async.js';
 import { sentence } from './lib/format.js';
-import { fromHash } from './lib/names.js';
+import { ALERTS, fromHash } from './lib/names.js';
 import { clearStorage, load, onChangedElsewhere, save } from './lib/storage.js';
 import {
   isForMe, isMailStale, loadConversations, loadUnlistedMail, noteMessage, ready, refreshConversations,
@@ -28,11 +28,13 @@ import { initAbout, showAbout } from './ui/about.js';
 import { initAccount } from './ui/account.js';
 import { initAdministration } from './ui/administration.js';
 import { initAlarm } from './ui/alarm.js';
+import { initAlerts, showAlerts } from './ui/alerts.js';
 import { completeSSOLogin, isBackFromProvider } from './ui/sso.js';
 import { focusComposer, initComposer, showComposer, showHint } from './ui/composer.js';
 import { $ } from './ui/dom.js';
 import { initEnter, noteSSOProblem, showEnter } from './ui/enter.js';
 import { initFiles } from './ui/files.js';
+import { initGuard } from './ui/guard.js';
 import { initList, showInList } from './ui/list.js';
 import { initLog, showArrival, showLog } from './ui/log.js';
 import { initNotices, notify } from './ui/notices.js';
@@ -72,6 +74,8 @@ async function main() {
   initLog();
   initAbout();
   initAlarm();
+  initAlerts();
+  initGuard();
   // All tabs are the same user. A second sign-up would overwrite the only copy of the first one's password.
   const followLogin = () => (load('login')?.user ?? '') !== login.user && location.reload();
   onChangedElsewhere('login', followLogin);
@@ -129,7 +133,8 @@ function showConversation() {
   showInList(name);
   showComposer(name);
   showAbout(name);
-  showLog(name, messageId);
+  showAlerts(name, messageId === ALERTS);
+  showLog(name, messageId === ALERTS ? undefined : messageId);
   focusComposer();
 }
 
@@ -228,7 +233,7 @@ function onEvent(event) {
       reloadUrgent(); // muting changes which ones are for the user
       return loadProfile();
     case 'urgent':
-      return noteUrgentEvent(event.messageId);
+      return noteUrgentEvent(event);
     case 'resync':
       return resync();
     default: {

@@ -88,7 +88,8 @@ interface WatchEvent {
   previousRole?: RoomRole;
   settings?: RoomSettings;
   topicChanged?: boolean;
-  messageId: string;
+  /** An event "urgent" without it is about the alerts of the room. */
+  messageId?: string;
 }
 
 interface Token {
@@ -108,6 +109,34 @@ interface UrgentReport {
   reachable?: boolean;
   escalated?: boolean;
   invited?: boolean;
+  /** Only for a webhook: how many alerts it is about, and while it is open, what confirms them. */
+  alerts?: number;
+  selection?: string;
+}
+
+/** parley.v1.ListAlertsResponse. In the model, alerts is absent only if the web client has not asked for them. */
+interface AlertList {
+  firing?: number;
+  unconfirmed?: number;
+  onCall?: string;
+  problems?: string[];
+  alerts?: ListedAlert[];
+  selection?: string;
+  more?: boolean;
+}
+
+/** parley.v1.Alert. */
+interface ListedAlert {
+  id: string;
+  title: string;
+  webhook?: string;
+  status: 'paging' | 'flapping' | 'confirmed' | 'silent' | 'resolved';
+  since: string;
+  messageId?: string;
+  escalated?: boolean;
+  confirmedBy?: string;
+  canUndo?: boolean;
+  selection: string;
 }
 
 interface Device {

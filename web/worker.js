@@ -77,7 +77,8 @@ async function getPage(event) {
  * @typedef {object} Push what node/internal/push sends
  * @property {string} title
  * @property {string} body
- * @property {string} tag the ID of the message
+ * @property {string} tag the ID of the message; for alerts, it stands for their webhook
+ * @property {string} [selection] the alerts that the notification counts
  * @property {string} [conversation] absent in a test, and for a change to the account
  * @property {boolean} [urgent]
  * @property {boolean} [renotify]
@@ -101,8 +102,8 @@ worker.addEventListener('notificationclick', event => {
 });
 
 /** @param {Push} push */
-async function openMessage({ conversation, tag }) {
-  const hash = conversation === undefined ? '' : toHash(conversation, tag);
+async function openMessage({ conversation, tag, selection }) {
+  const hash = conversation === undefined ? '' : toHash(conversation, selection ? 'alerts' : tag);
   const [tab] = await worker.clients.matchAll({ type: 'window', includeUncontrolled: true });
   if (!tab) return worker.clients.openWindow('/' + hash);
   tab.postMessage(hash);
@@ -123,13 +124,22 @@ function toHash(conversation, messageId) {
 async function confirmMessage(push) {
   const stored = await caches.match(LOGIN_PATH);
   const { authorization, nodes } = await stored?.json() ?? { authorization: '', nodes: [] };
-  const body = JSON.stringify({ to: push.conversation, kind: 'confirm', attributes: { re: push.tag } });
+  const [method, request] = push.selection
+    ? ['ConfirmAlerts', { room: push.conversation, selection: push.selection }]
+    : ['Send', { to: push.conversation, kind: 'confirm', attributes: { re: push.tag } }];
+  const body = JSON.stringify(request);
   for (const node of nodes ?? []) {
     const signal = /** @type {any} */ (AbortSignal).timeout(CONFIRM_TIMEOUT_MS); // tsc 4.8 lacks it
-    const response = await fetch(`${node}/parley.v1.ChatService/Send`, {
+    const response = await fetch(`${node}/parley.v1.ChatService/${method}`, {
       method: 'POST', headers: { authorization, 'Content-Type': 'application/json' }, body, signal,
     }).catch(() => undefined);
     if (response?.ok) return;
+    // A colleague, or an attempt whose answer was lost, has been faster.
+    const error = await response?.json().catch(() => undefined);
+    if (error?.reason === 'URGENT_MESSAGE_ENDED') return;
+    if (error?.reason === 'ALERTS_PAGE_AGAIN') {
+      return show({ ...push, body: 'Not confirmed: newer alerts are paging. Open Parley.', renotify: true });
+    }
   }
   await show({ ...push, body: 'Your confirmation did not get through. Try again, or open Parley.', renotify: true });
 }

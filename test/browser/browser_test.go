@@ -165,6 +165,7 @@ func testTabs(t *testing.T, browser context.Context, c *local.Cluster) {
 	}
 	see("alone")
 	first.TypeLine("alone")
+	first.sees(".news", "Alerts do not arrive")
 	first.CheckView("alone")
 	for _, n := range harness.OtherNodes(c, n) {
 		if err := n.Start(); err != nil {

@@ -108,7 +108,7 @@ func TestPaging(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.Body.Close()
-	mara.sees("#alarm", "Urgent from Grafana (bot) in #oncall")
+	mara.sees("#alarm", "Alert in #oncall from Grafana (bot)")
 }
 
 // onPhone signs up in a narrow window, in which the variable tones counts the tones that the web client has played.

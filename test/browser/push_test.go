@@ -75,6 +75,12 @@ func TestPushToChromium(t *testing.T) {
 	ann.Do(click(".urgent button"))
 	ann.sees(".mine .urgent", "Canceled by Ann")
 
+	// The button of an alert confirms what its notification has counted.
+	postAlerts(t, addWebhook(t, bob, "Bob", "#lobby", harness.OtherNodes(c, home)[0].Client), "firing", "DiskFull", 2)
+	worker.until(`shown.size > 1 && registration.getNotifications().then(all => self.notification = all.find(n => n.data.selection))`)
+	worker.Do(script(`dispatchEvent(new NotificationEvent('notificationclick', { notification, action: 'confirm' }))`))
+	ann.sees(".confirmed .urgent", "Confirmed by Ann")
+
 	// "Notify for every message" stores the item that the cluster reads.
 	ann.Do(script(`document.querySelector('.list [href$="#lobby"]').dispatchEvent(new MouseEvent('contextmenu', { bubbles: true }))`))
 	ann.sees("#about", "Notify for every message")

@@ -25,7 +25,7 @@ const GRACE_MS = 10_000;
 /** The methods that a node answers without a majority, if it is asked to. */
 const STALE_METHODS = [
   'History', 'Search', 'Inbox', 'ListConversations', 'ListRooms', 'GetRoom', 'ListUsers', 'GetProfile', 'GetPolicy',
-  'GetReport', 'ListUrgent', 'ListTokens', 'OpenSession',
+  'GetReport', 'ListUrgent', 'ListAlerts', 'ListTokens', 'OpenSession',
 ];
 
 /** What the client knows of the nodes. */

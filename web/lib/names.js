@@ -18,6 +18,9 @@ export const titleOf = name => name.replace(/^#/, '') || 'Messages without a sen
  */
 export const toName = text => text.trim().replace(/\s+/g, '-');
 
+/** In a URL fragment, this stands in place of a message's ID for the list of a room's alerts: #ops/alerts. */
+export const ALERTS = 'alerts';
+
 /**
  * Returns the URL fragment of a conversation, such as #ops or #@ann, or of a message, such as #ops/ID.
  * @param {string} name

@@ -302,12 +302,12 @@ export const listWebhooks = async room => (await call('ListTokens', { user: logi
 /**
  * @param {string} room
  * @param {string} label
- * @param {boolean} urgent it may send urgent messages
+ * @param {boolean} urgent its alerts page
  * @returns {Promise<string>} its URL, which the cluster cannot show again
  */
 export async function addWebhook(room, label, urgent) {
   const { token } = await call('IssueToken', { user: login.user, room, label, urgent, scope: 'SCOPE_SEND_ONLY' });
-  return `${location.origin}/hooks/${token}${urgent ? '?urgent' : ''}`;
+  return `${location.origin}/hooks/${token}`;
 }
 
 /**

@@ -25,6 +25,8 @@ const NO_LONGER_KEPT = 'Older messages are no longer kept.';
  * @property {string} text what has become of it, and whom it has reached
  * @property {boolean} confirmable
  * @property {boolean} confirming the user's confirmation counts only once a majority has it
+ * @property {string} [selection] confirms the alerts of a webhook's message
+ * @property {boolean} [confirmed] the alerts of a webhook's message are confirmed
  *
  * @typedef {object} MessageRow
  * @property {'message'} type
@@ -64,6 +66,7 @@ const NO_LONGER_KEPT = 'Older messages are no longer kept.';
  * @property {Partial<Rights>} [rights]
  * @property {boolean} [withoutMajority]
  * @property {(id: string) => UrgentReport | undefined} [reportOf]
+ * @property {(id: string) => boolean} [isConfirming] the user is confirming the alerts of this message
  */
 
 /**
@@ -97,7 +100,7 @@ const divider = (style, text, key = text) => ({ type: 'divider', key, style, tex
  * @param {RowSource} source
  * @returns {MessageRow[]}
  */
-function messageRows({ conversation, messages, outbox = [], target, withoutMajority, reportOf }) {
+function messageRows({ conversation, messages, outbox = [], target, withoutMajority, reportOf, isConfirming }) {
   const byId = new Map(messages.map(message => [message.id, message]));
   const reactions = groupBySubject(messages, 'reaction');
   const confirmations = groupBySubject([...messages, ...outbox.filter(entry => !entry.failure)], 'confirm');
@@ -119,6 +122,9 @@ function messageRows({ conversation, messages, outbox = [], target, withoutMajor
     const pendingEdit = pendingEdits.get(id)?.at(-1);
     const repliedTo = byId.get(attributes?.re ?? '');
     const kept = Boolean(id) && !pendingEdit;
+    const urgency = () => isRoom(message.from)
+      ? urgencyOfAlerts(reportOf?.(id), Boolean(isConfirming?.(id)))
+      : urgencyOf(message, reportOf?.(id), confirmations.get(id) ?? [], cancellations.get(id) ?? []);
     return {
       type: 'message',
       key: id || (entry?.key ?? ''),
@@ -132,12 +138,23 @@ function messageRows({ conversation, messages, outbox = [], target, withoutMajor
       showsState: !entry?.failure && message.kind !== 'redacted' && (message === newestOwn || !kept),
       repliedTo: repliedTo && { author: authorText(repliedTo), summary: summaryOf(repliedTo) },
       reactions: message.kind === 'redacted' ? [] : countReactions(reactions.get(id) ?? []),
-      urgency: attributes?.urgent
-        ? urgencyOf(message, reportOf?.(id), confirmations.get(id) ?? [], cancellations.get(id) ?? [])
-        : undefined,
+      urgency: attributes?.urgent ? urgency() : undefined,
     };
   };
   return [...stored, ...sending].map(toRow);
+}
+
+/**
+ * For a webhook's message, only the report tells the truth: a confirmation in the room may be about other alerts,
+ * or have been undone. Without a report, none of its alerts is known to page.
+ * @param {UrgentReport | undefined} report
+ * @param {boolean} confirming
+ * @returns {Urgency}
+ */
+function urgencyOfAlerts(report, confirming) {
+  const { state, text = '', selection } = report ?? {};
+  const open = state === 'open';
+  return { open, text, confirmable: open, confirming, selection, confirmed: state === 'confirmed' };
 }
 
 /**

@@ -6,7 +6,7 @@
 import { cluster, clusterChanged } from '../api/cluster.js';
 import { coalesce } from '../lib/async.js';
 import { toMarkdown } from '../lib/export.js';
-import { isRoom, titleOf, toHash } from '../lib/names.js';
+import { ALERTS, isRoom, titleOf, toHash } from '../lib/names.js';
 import { load, save } from '../lib/storage.js';
 import { conversationNamed, membershipChanged, ready } from '../model/conversations.js';
 import { isMe } from '../model/message.js';
@@ -225,8 +225,9 @@ function drawPaging({ name, settings: { onCall }, pages, showsPreview }) {
   /** @type {HTMLDetailsElement} */
   const details = disclosure('Who would be reached?', preview, { ontoggle, open: showsPreview });
   return make('div', { id: 'paging' },
-    make('h3', {}, 'Urgent messages'),
+    make('h3', {}, 'Urgent messages and alerts'),
     make('p', {}, onCall ? `${onCall} is on call.` : 'Nobody is on call.'),
+    make('a', { className: 'quiet', href: toHash(name, ALERTS) }, 'Show the alerts'),
     pages && details);
 }
 

@@ -1,16 +1,18 @@
-// The red bar that stands over everything while an urgent message waits for the user, and its sound.
+// The red bar that stands over everything while an urgent message or an alert waits for the user, and its sound.
 
 import { outboxChanged } from '../api/outbox.js';
-import { isRoom, toHash } from '../lib/names.js';
+import { ALERTS, isRoom, toHash } from '../lib/names.js';
 import { load, save } from '../lib/storage.js';
 import { authorText, summaryOf } from '../model/message.js';
-import { confirmUrgent, pendingConfirmation, urgentChanged, urgentForMe } from '../model/urgent.js';
+import {
+  confirmAlerts, confirmUrgent, isConfirming, pendingConfirmation, urgentChanged, urgentForMe,
+} from '../model/urgent.js';
 import { closeAdministration } from './administration.js';
-import { $, button, drawRows, make } from './dom.js';
+import { $, drawRows, make } from './dom.js';
+import { guardedButton, trackingMoves } from './guard.js';
 
-/** Further messages are only counted, so that the bar leaves room for the chat. */
+/** Further rows are only counted, so that the bar leaves room for the chat. */
 const MAX_SHOWN = 2;
-const DOUBLE_TAP_MS = 1000;
 const SOUND_INTERVAL_MS = 15_000;
 /** The sound: pitches in hertz, the length of each in seconds, and the volume from 0 to 1. */
 const TONES = [880, 660, 880, 660];
@@ -20,8 +22,7 @@ const VOLUME = 0.25;
 /** @type {AudioContext | undefined} */
 let audio;
 let soundTimer = 0;
-let lastConfirmed = -Infinity;
-/** @type {Set<string>} the messages that have had their first sound */
+/** @type {Set<string>} the keys of the rows that have had their first sound */
 let announced = new Set();
 
 export function initAlarm() {
@@ -33,45 +34,47 @@ export function initAlarm() {
 
 function draw() {
   const rows = urgentForMe().map(toRow);
-  $('#alarm').hidden = !rows.length;
-  drawRows($('#alarm ul'), rows.slice(0, MAX_SHOWN), drawRow);
   const more = rows.length - MAX_SHOWN;
-  $('#alarm-more').textContent = more > 0 ? `${more} more ${more === 1 ? 'waits' : 'wait'} for you.` : '';
+  trackingMoves(() => {
+    $('#alarm').hidden = !rows.length;
+    drawRows($('#alarm ul'), rows.slice(0, MAX_SHOWN), drawRow);
+    $('#alarm-more').textContent = more > 0 ? `${more} more ${more === 1 ? 'waits' : 'wait'} for you.` : '';
+  });
   const unconfirmed = rows.filter(row => !row.confirming).map(row => row.key);
   if (unconfirmed.some(id => !announced.has(id))) closeAdministration(); // on a phone, it covers the alarm
   updateSound(unconfirmed);
 }
 
 /** @param {UrgentReport} report */
-function toRow({ conversation, message }) {
-  const confirmation = pendingConfirmation(conversation, message.id);
+function toRow({ conversation, message, alerts = 0, selection }) {
+  // A webhook keeps its row while its alerts change, so that a storm does not restart the sound with each of them.
+  const key = `alarm ${conversation} ${alerts ? message.attributes?.hook : message.id}`;
+  const confirmation = alerts ? undefined : pendingConfirmation(conversation, message.id);
+  const from = ` from ${authorText(message)}`;
+  const where = isRoom(conversation) ? ` in ${conversation}` : '';
   return {
-    key: message.id,
+    key,
     conversation,
-    title: `Urgent from ${authorText(message)}${isRoom(conversation) ? ` in ${conversation}` : ''}`,
-    summary: summaryOf(message),
-    confirming: Boolean(confirmation && !confirmation.failure),
+    target: alerts ? ALERTS : message.id,
+    selection,
+    // A phone cuts off the end, and the room says more about an alert than its webhook does.
+    title: alerts ? `${alerts > 1 ? `${alerts} alerts` : 'Alert'}${where}${from}` : `Urgent${from}${where}`,
+    summary: alerts ? message.body : summaryOf(message), // the title of an alert has no markup
+    label: alerts > 1 ? `Confirm ${alerts}` : 'Confirm',
+    confirming: isConfirming(key) || Boolean(confirmation && !confirmation.failure),
     failure: confirmation?.failure,
   };
 }
 
 /** @param {ReturnType<typeof toRow>} row */
-const drawRow = ({ key: id, conversation, title, summary, confirming, failure }) => make('li', {},
-  make('a', { href: toHash(conversation, id) }, make('b', {}, title), ' ', make('span', { dir: 'auto' }, summary)),
-  confirming
-    ? make('span', {}, 'Confirming…')
-    : button('Confirm', () => confirmOnce(conversation, id), { className: 'go' }),
-  failure && make('p', {}, failure));
-
-/**
- * After a confirmation, the next message moves under the finger. A double tap must not confirm that one, too.
- * @param {string} conversation
- * @param {string} id
- */
-function confirmOnce(conversation, id) {
-  if (performance.now() - lastConfirmed < DOUBLE_TAP_MS) return;
-  lastConfirmed = performance.now();
-  confirmUrgent(conversation, id);
+function drawRow({ key, conversation, target, selection, title, summary, label, confirming, failure }) {
+  const confirm = () =>
+    selection ? confirmAlerts(key, { room: conversation, selection }) : confirmUrgent(conversation, target);
+  return make('li', {},
+    make('a', { href: toHash(conversation, target) },
+      make('b', {}, title), ' ', make('span', { dir: 'auto' }, summary)),
+    confirming ? make('span', {}, 'Confirming…') : guardedButton(key, label, confirm, { className: 'go' }),
+    failure && make('p', {}, failure));
 }
 
 /** @param {string[]} unconfirmed */
@@ -84,14 +87,17 @@ function updateSound(unconfirmed) {
   if (hasNew) playSound();
 }
 
+/** @param {boolean} silent */
+const showSilence = silent => trackingMoves(() => $('#alarm-silent').toggleAttribute('hidden', !silent));
+
 async function playSound() {
   audio ??= new AudioContext();
   // The promise of resume stays pending while the browser allows no sound.
-  const blocked = setTimeout(() => $('#alarm-silent').removeAttribute('hidden'), 500);
+  const blocked = setTimeout(() => showSilence(true), 500);
   const timer = soundTimer;
   await audio.resume();
   clearTimeout(blocked);
-  $('#alarm-silent').hidden = true;
+  showSilence(false);
   const anotherTabPlays = Math.abs(Date.now() - load('sounded')) < 2000;
   if (timer !== soundTimer || anotherTabPlays) return;
   save('sounded', Date.now());

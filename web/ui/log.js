@@ -6,7 +6,7 @@
 import { cluster, clusterChanged, majorityRegained } from '../api/cluster.js';
 import { asRefusal } from '../api/errors.js';
 import { outboxChanged, outboxOf, queued } from '../api/outbox.js';
-import { isRoom, toHash } from '../lib/names.js';
+import { ALERTS, fromHash, isRoom, toHash } from '../lib/names.js';
 import {
   conversationNamed, conversationsChanged, isAnonymous, markEndRead, markRead, membershipChanged, ready, whenListed,
 } from '../model/conversations.js';
@@ -18,13 +18,14 @@ import { buildRows } from '../model/rows.js';
 import {
   addToTimeline, dropTimeline, openTimeline, refreshTimelines, Timeline, timelineChanged,
 } from '../model/timeline.js';
-import { followReport, reportOf, urgentChanged, urgentForMe } from '../model/urgent.js';
+import { followReport, isConfirming, refreshReports, reportOf, urgentChanged, urgentForMe } from '../model/urgent.js';
 import { showAdministration } from './administration.js';
 import { editMessage, focusComposer, prefill } from './composer.js';
 import {
   $, $all, $input, beforePaint, button, childWithKey, controlsIn, disclosure, drawRows, keyOf, make, targetOf,
   timeElement,
 } from './dom.js';
+import { trackingMoves } from './guard.js';
 import { copyAsTyped, drawMessage } from './message.js';
 import { navigated } from './router.js';
 
@@ -69,6 +70,7 @@ export function initLog() {
   setTimeout(draw, OFFLINE_AFTER_MS);
 
   scroller.addEventListener('scroll', followScroll);
+  document.addEventListener('visibilitychange', draw); // a hidden tab lets its reports go out of date
   new ResizeObserver(markVisibleRead).observe($('#about')); // closing it uncovers the log
   $('#newest').onclick = showNewest;
   addEventListener('copy', copyAsTyped);
@@ -101,7 +103,7 @@ export async function showLog(name, target) {
   if (!isAnonymous(name)) await load(thisVisit);
   if (visit !== thisVisit) return;
   if (timeline.displayName !== name) {
-    history.replaceState(null, '', toHash(timeline.displayName, target));
+    history.replaceState(null, '', toHash(timeline.displayName, fromHash(location.hash).messageId));
     return navigated.emit();
   }
   drawNow();
@@ -109,10 +111,13 @@ export async function showLog(name, target) {
   followScroll();
 }
 
-/** An invited user who opens an urgent message that names them has no time for a button "Join". */
+const opensAlerts = () => fromHash(location.hash).messageId === ALERTS;
+
+/** An invited user who opens an urgent message or an alert that names them has no time for a button "Join". */
 function joinIfPaged() {
   const { timeline, target } = visit;
-  const isPaged = urgentForMe().some(({ message, invited }) => invited && message.id === target);
+  const isPaged = urgentForMe().some(({ conversation, message, invited }) =>
+    invited && conversation === timeline.name && (opensAlerts() || Boolean(target) && message.id === target));
   if (isPaged && !cluster.alone && !conversationNamed(timeline.name)) joinRoom(timeline.name);
 }
 
@@ -157,7 +162,7 @@ export function showArrival(message) {
 const isAtEnd = () => scroller.scrollTop > -END_SLACK && !visit.timeline.hasNewer;
 
 /** On a phone, the list can hide the log, and the panel can cover it. */
-const isLooking = () => !visit.opening && !visit.timeline.isCatchingUp &&
+const isLooking = () => !visit.opening && !visit.timeline.isCatchingUp && !opensAlerts() &&
   document.hasFocus() && scroller.clientWidth > $('#about').offsetWidth;
 
 async function showNewest() {
@@ -183,11 +188,14 @@ function followScroll() {
 /** A room can have hundreds of urgent messages, so only those near the window get their reports. */
 function loadNearReports() {
   const { top, bottom } = scroller.getBoundingClientRect();
+  const onScreen = [];
   for (const row of $all('.msg:not(.sending):has(.urgent)', list)) {
     const box = row.getBoundingClientRect();
     const isNear = box.bottom > top - LOAD_AHEAD && box.top < bottom + LOAD_AHEAD;
     if (isNear) followReport(visit.timeline.name, keyOf(row) ?? '');
+    if (box.bottom > top && box.top < bottom) onScreen.push(keyOf(row) ?? '');
   }
+  if (!document.hidden) refreshReports(onScreen);
 }
 
 function markVisibleRead() {
@@ -244,9 +252,9 @@ function drawNow() {
     anonymous: isAnonymous(name),
     rights: rightsIn(roomNamed(name)),
     withoutMajority: cluster.answers && cluster.alone,
-    events, hasOlder, hasNewer, refusal, readUpTo, target, reportOf,
+    events, hasOlder, hasNewer, refusal, readUpTo, target, reportOf, isConfirming,
   });
-  keepingPosition(() => drawRows(list, rows, drawRow));
+  trackingMoves(() => keepingPosition(() => drawRows(list, rows, drawRow)));
 
   const composer = $('#write');
   const wasHidden = composer.hidden;

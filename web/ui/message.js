@@ -5,10 +5,11 @@ import { isLog, parse, withMentions } from '../lib/markup.js';
 import { toHash } from '../lib/names.js';
 import { authorOf, isMe, summaryOf } from '../model/message.js';
 import { openTimeline } from '../model/timeline.js';
-import { confirmUrgent } from '../model/urgent.js';
+import { confirmAlerts, confirmUrgent } from '../model/urgent.js';
 import { prefill } from './composer.js';
 import { $, $all, button, classes, disclosure, icon, iconButton, make, spoken, targetOf, timeElement } from './dom.js';
 import { drawFile } from './files.js';
+import { guardedButton } from './guard.js';
 import { openMenu, toggleReaction } from './menu.js';
 
 /** @typedef {import('../model/rows.js').MessageRow} MessageRow */
@@ -35,6 +36,7 @@ export function drawMessage(row) {
     act: kind === 'action',
     deleted: kind === 'redacted',
     paging: row.urgency?.open,
+    confirmed: row.urgency?.confirmed,
     system: attributes.system,
     bot: Boolean(authorOf(message).remark),
     firing: attributes.alert === 'firing',
@@ -44,7 +46,7 @@ export function drawMessage(row) {
     kind !== 'action' && drawAuthor(message),
     make('div', { className: 'text' },
       attributes.re && drawRepliedTo(row, attributes.re),
-      attributes.alert === 'firing' && drawFiringLabel(message),
+      drawAlertLabel(message),
       foldIfLong(row, drawBody(row)),
       drawFile(conversation, message, entry),
       entry?.uploading && button('Cancel', () => cancelUpload(entry.key), { className: 'cancel' }),
@@ -67,10 +69,15 @@ function drawAuthor(message) {
 }
 
 /**
- * A colour must not stand alone. Most senders have the word in their text.
+ * A colour must not stand alone. Most senders have the word in their text, but a resolve can keep the old one.
+ * A post that was green from the start, such as that of a deployment, has resolved nothing.
  * @param {Draft} message
  */
-const drawFiringLabel = ({ body = '' }) => !/\bfiring\b/i.test(body) && make('p', { className: 'alert' }, 'Firing');
+function drawAlertLabel({ body = '', attributes }) {
+  const label = attributes?.alert === 'firing' && !/\bfiring\b/i.test(body) && 'Firing' ||
+    attributes?.alert === 'resolved' && attributes.edited && !/^\W*resolved\b/i.test(body) && 'Resolved';
+  return label && make('p', { className: 'alert' }, label);
+}
 
 /**
  * @param {MessageRow} row
@@ -109,12 +116,14 @@ function drawEdited(conversation, id) {
  * @param {MessageRow} row
  * @param {import('../model/rows.js').Urgency} urgency
  */
-function drawUrgency({ conversation, message: { id = '', from } }, { open, text, confirmable, confirming }) {
-  const confirm = () => confirmUrgent(conversation, id);
-  const action = isMe(from) ? button('Cancel it', confirm) : button('Confirm', confirm, { className: 'go' });
+function drawUrgency({ conversation, message: { id = '', from } }, { open, text, confirmable, confirming, selection }) {
+  const confirm = () =>
+    selection ? confirmAlerts(id, { room: conversation, selection }) : confirmUrgent(conversation, id);
+  const action = () =>
+    isMe(from) ? guardedButton(id, 'Cancel it', confirm) : guardedButton(id, 'Confirm', confirm, { className: 'go' });
   return make('div', { className: 'urgent' },
     make('p', {}, make('b', {}, open ? 'Urgent, not confirmed yet.' : 'Urgent.'), ' ', text),
-    confirmable && (confirming ? make('p', {}, isMe(from) ? 'Canceling…' : 'Confirming…') : action));
+    confirmable && (confirming ? make('p', {}, isMe(from) ? 'Canceling…' : 'Confirming…') : action()));
 }
 
 /** @param {import('../api/outbox.js').OutboxEntry} entry */

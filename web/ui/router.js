@@ -1,5 +1,5 @@
-// The address says what is shown: /#room, /#@person, /#room/MESSAGE or /status. On a phone, / is the
-// list. The links /#invite=CODE and /#reset=CODE&user=NAME leave the address bar at once.
+// The address says what is shown: /#room, /#@person, /#room/MESSAGE, /#room/alerts or /status. On a phone,
+// / is the list. The links /#invite=CODE and /#reset=CODE&user=NAME leave the address bar at once.
 
 import { Signal } from '../lib/async.js';
 import { toHash } from '../lib/names.js';

@@ -17,6 +17,7 @@ const CHART_WIDTH = 960;
 const LANE_HEIGHT = 28;
 const RATE_BASELINE = 57;
 const RATE_HEIGHT = 54;
+const NO_ALERTS = 'Alerts do not arrive here, so check your monitoring.';
 const ROLES = {
   ROLE_LEADER: 'leads', ROLE_FOLLOWER: 'follows', ROLE_CANDIDATE: 'asks for votes', ROLE_LEARNER: 'receives the log',
 };
@@ -95,8 +96,8 @@ function drawReadOnly(link) {
   const [title, detail] = describeReading();
   const outbox = `What you write waits on this device ${untilMajority()}, and then goes out by itself.`;
   for (const element of $all('.news b, .stale b')) setText(element, title);
-  setText($('.news p span'), `${detail} ${outbox}`);
-  setText($('.stale span'), detail);
+  setText($('.news p span'), `${detail} ${NO_ALERTS} ${outbox}`);
+  setText($('.stale span'), `${detail} ${NO_ALERTS}`);
 }
 
 /**
@@ -157,7 +158,7 @@ const describeSickness = () => sickNodes()
   .join('');
 
 function outlook() {
-  if (cluster.alone) return `${describeReading().join(' ')} New messages wait ${untilMajority()}.`;
+  if (cluster.alone) return `${describeReading().join(' ')} ${NO_ALERTS} New messages wait ${untilMajority()}.`;
   const spare = cluster.up - cluster.majority;
   if (spare < 0) return 'New messages wait.';
   if (spare === 0) return 'The chat goes on; one more must not fail.';

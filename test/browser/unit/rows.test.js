@@ -77,6 +77,13 @@ test('where the report is missing or behind, the messages say how an urgent mess
   ok(!rowsOf({ messages: [urgent] })[0].urgency.open, 'it is older than 30 minutes');
 });
 
+test('only the report says whether the message of a webhook pages, because a confirmation can be undone', () => {
+  const all = [message(1, { from: '#ops', attributes: { urgent: 'true' } }), annotation(2, 'confirm', 1)];
+  const { open, selection } = rowsOf({ messages: all, reportOf: () => ({ state: 'open', selection: 's' }) })[0].urgency;
+  equal([open, selection], [true, 's']);
+  equal(rowsOf({ messages: all })[0].urgency.text, '');
+});
+
 test('events stand between the messages, and say who did it', () => {
   const events = [
     ...['Ann', 'Ben', 'Cy', 'Dan'].map((user, i) => roleEvent(2 + i, user, user, '', 'MEMBER')),
