@@ -50,7 +50,7 @@ Kill a node and see what happens: dev starts it again after --restart-after. Ctr
 stops all nodes. The next start with the same --dir continues with the same data.
 
 With --demo, three simulated people work on an incident in the room #incident. Whoever
-joins it sees an alert fire and resolve, and gets an urgent message. The demo needs a
+joins it is put on call, is paged by an alert, and sees it resolved. The demo needs a
 --dir that is new, or that an earlier demo has made.
 
 Every node gets --config and the flags after --, as in 'parley dev -- --max-users 10'.`,
@@ -75,7 +75,7 @@ Every node gets --config and the flags after --, as in 'parley dev -- --max-user
 	f.IntVar(&d.cfg.OpsPort, "ops-port", 8080, "ops `port` of the first node (0 = any free ports)")
 	f.IntVar(&d.ircPort, "irc-port", 6667,
 		"IRC `port` of the first node (0 = any free ports); a port in use is left out")
-	f.BoolVar(&d.withDemo, "demo", false, "start with an incident room: people, a graph, an alert and an urgent message")
+	f.BoolVar(&d.withDemo, "demo", false, "start with an incident room: people, a graph, and an alert that pages you")
 	f.BoolVar(&d.share, "share", false, "let everybody on the local network join, for example with a phone")
 	f.DurationVar(&d.startTimeout, "start-timeout", time.Minute, "maximum `time` until the cluster is ready")
 	f.DurationVar(&d.restartAfter, "restart-after", time.Second,

@@ -18,18 +18,17 @@ import (
 // postTimeout is how long one node may take to answer a post, before the next one is tried.
 const postTimeout = 10 * time.Second
 
-// outage is one time that the alert fires. Each has an instance of its own, so that the alerts of two
-// visitors are two messages.
+// outage is one time that an alert fires.
 type outage struct {
-	instance string
-	startsAt time.Time
+	name, instance, summary string
+	startsAt                time.Time
 }
 
 // notification returns what Alertmanager posts for an outage with this status, in the format of
 // https://prometheus.io/docs/alerting/latest/configuration/#webhook_config.
 func (o outage) notification(status string) ([]byte, error) {
-	labels := map[string]string{"alertname": "CheckoutLatencyHigh", "instance": o.instance}
-	annotations := map[string]string{"summary": "p99 latency of checkout is above 1.5 s"}
+	labels := map[string]string{"alertname": o.name, "instance": o.instance}
+	annotations := map[string]string{"summary": o.summary}
 	var endsAt time.Time
 	if status == parley.AlertResolved {
 		endsAt = time.Now()
@@ -45,6 +44,8 @@ func (o outage) notification(status string) ([]byte, error) {
 			"status":      status,
 			"labels":      labels,
 			"annotations": annotations,
+			// With one fingerprint for all visitors, the alert would count as flapping, and not page the third.
+			"fingerprint": fmt.Sprintf("%016x", o.startsAt.UnixNano()),
 			"startsAt":    o.startsAt,
 			"endsAt":      endsAt,
 		}},

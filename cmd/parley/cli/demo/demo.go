@@ -1,6 +1,6 @@
 // Package demo plays the incident of 'parley dev --demo'. What its people say is in script.go.
 //
-// The demo is an ordinary client: its people log in with a password, and its alert comes through a webhook.
+// The demo is an ordinary client: its people log in with a password, and its alerts come through a webhook.
 // The history is written once. The rest is played for each visitor who joins the room, so nobody is too late for it.
 package demo
 
@@ -8,20 +8,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/client"
 )
 
-const (
-	// maxScenes is for how many visitors the incident is played at once. The others wait for their turn.
-	maxScenes = 4
-	// cleanupTimeout is how long an interrupted scene tries to resolve its alert.
-	cleanupTimeout = 2 * time.Second
-)
+// cleanupTimeout is how long an interrupted scene tries to resolve its alerts.
+const cleanupTimeout = 2 * time.Second
 
 // Demo has the connections of the demo's people.
 type Demo struct {
@@ -29,7 +23,6 @@ type Demo struct {
 	state   state
 	people  map[string]person
 	members map[string]bool // of the room, at the last poll
-	outages atomic.Int64    // how often the alert has fired since the start
 }
 
 type person struct {
@@ -112,14 +105,14 @@ func (d *Demo) seed(ctx context.Context) error {
 	if _, err := parley.Ask(ctx, d.people[priya].client, parley.ShowRoom{Name: Room}); err == nil {
 		s.do(ctx, priya, parley.DeleteRoom{Name: Room}) // an interrupted start has left half a history
 	}
-	// Without escalation, the urgent message for one visitor never pages another.
+	// Without escalation, the alerts for one visitor never page another.
 	s.do(ctx, priya, parley.CreateRoom{Name: Room, Settings: parley.RoomSettings{Topic: topic, NoEscalation: true}})
 	s.do(ctx, priya, parley.SetRole{Room: parley.Lobby, Role: parley.RoomMember})
 	for _, name := range []string{mateo, ingrid} {
 		s.do(ctx, name, parley.SetRole{Room: parley.Lobby, Role: parley.RoomMember})
 		s.do(ctx, name, parley.SetRole{Room: Room, Role: parley.RoomMember})
 	}
-	webhook := parley.Token{Scope: parley.ScopeSend, Room: Room, Label: "Alertmanager"}
+	webhook := parley.Token{Scope: parley.ScopeSend, Room: Room, Label: "Alertmanager", Urgent: true}
 	d.state.Webhook = string(webhook.Issue(priya))
 	s.do(ctx, priya, parley.AddToken{User: priya, Token: webhook})
 	s.writeHistory(ctx)
@@ -147,11 +140,9 @@ func (d *Demo) pollNewMembers(ctx context.Context) (joined []string, err error) 
 }
 
 // Run plays the incident for everybody who joins the room, until ctx is done. It outlasts the death of nodes.
-// It calls report, from any goroutine, if the cluster refuses a step of a scene, or if Run has to give up.
+// Visitors take turns, because only one of them can be on call.
+// It calls report if the cluster refuses a step of a scene, or if Run has to give up.
 func (d *Demo) Run(ctx context.Context, report func(error)) {
-	var scenes sync.WaitGroup
-	defer scenes.Wait()
-	slots := make(chan struct{}, maxScenes)
 	// A resumed watch begins with an event, so nobody is missed who has joined since Start.
 	for m, err := range d.people[priya].client.Receive(parley.WithResumed(parley.WithEvents(ctx)), priya, 0) {
 		var visitors []string
@@ -166,13 +157,9 @@ func (d *Demo) Run(ctx context.Context, report func(error)) {
 			return
 		}
 		for _, visitor := range visitors {
-			slots <- struct{}{} // all scenes end with ctx
-			scenes.Go(func() {
-				defer func() { <-slots }()
-				if err := d.play(ctx, visitor); err != nil && ctx.Err() == nil {
-					report(fmt.Errorf("the incident for %s has stopped: %w", visitor, err))
-				}
-			})
+			if err := d.play(ctx, visitor); err != nil && ctx.Err() == nil {
+				report(fmt.Errorf("the incident for %s has stopped: %w", visitor, err))
+			}
 		}
 	}
 }
@@ -182,16 +169,17 @@ func (d *Demo) play(ctx context.Context, visitor string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	alert := outage{instance: fmt.Sprintf("web-%d", d.outages.Add(1)), startsAt: time.Now()}
 	s := &scene{demo: d}
-	s.playIncident(ctx, visitor, alert)
+	s.playIncident(ctx, visitor)
 	if s.err == nil {
 		return nil
 	}
-	// Nobody else would ever resolve the alert.
+	// Nobody else would ever resolve the alerts.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
-	return errors.Join(s.err, d.postAlert(ctx, alert, parley.AlertResolved))
+	cleanup := &scene{demo: d, firing: s.firing}
+	cleanup.resolveAll(ctx)
+	return errors.Join(s.err, cleanup.err)
 }
 
 // Close closes the connections. Run must have returned.

@@ -9,14 +9,15 @@ import (
 	"github.com/parley-chat/parley/internal/pause"
 )
 
-// reportInterval is the time between two polls of an urgent message's report.
-const reportInterval = 250 * time.Millisecond
+// pollInterval is the time between two polls of the room's alerts.
+const pollInterval = 250 * time.Millisecond
 
 // scene has the steps that a script consists of. After the first error, all steps do nothing, so that a
 // script reads like the conversation, and its caller checks err once. It is not safe for concurrent use.
 type scene struct {
-	demo *Demo
-	err  error
+	demo   *Demo
+	firing []outage
+	err    error
 }
 
 // do runs a command as one of the people.
@@ -50,8 +51,8 @@ func (s *scene) react(ctx context.Context, from string, to parley.MessageID, emo
 	s.send(ctx, from, Room, emoji, map[string]string{parley.AttrKind: parley.KindReaction, parley.AttrRe: to.String()})
 }
 
-func (s *scene) page(ctx context.Context, from, text string) parley.MessageID {
-	return s.send(ctx, from, Room, text, map[string]string{parley.AttrUrgent: "true"})
+func (s *scene) putOnCall(ctx context.Context, member string) {
+	s.do(ctx, priya, parley.SetRoom{Name: Room, Change: parley.RoomChange{OnCall: &member}})
 }
 
 func (s *scene) attach(ctx context.Context, from, text, name string, content []byte) parley.MessageID {
@@ -72,27 +73,52 @@ func (s *scene) typeFor(ctx context.Context, person string, d time.Duration) {
 	pause.For(ctx, d)
 }
 
-// awaitConfirmation reports whether somebody confirms an urgent message within the timeout.
-func (s *scene) awaitConfirmation(ctx context.Context, id parley.MessageID, timeout time.Duration) bool {
+// countAlerts returns the room's list of alerts without its entries.
+func (s *scene) countAlerts(ctx context.Context) parley.AlertList {
+	if s.err != nil {
+		return parley.AlertList{}
+	}
+	r, err := parley.Ask(ctx, s.demo.people[priya].client, parley.ListAlerts{Room: Room, CountsOnly: true})
+	if err != nil {
+		s.err = err
+		return parley.AlertList{}
+	}
+	return *r.Alerts
+}
+
+// confirmAll has one of the people confirm all alerts that page.
+func (s *scene) confirmAll(ctx context.Context, person string) {
+	r := s.do(ctx, person, parley.ConfirmAlerts{Room: Room, Selection: s.countAlerts(ctx).Selection})
+	if r.Reason == parley.ReasonUrgentMessageEnded {
+		s.err = nil // a visitor was faster
+	}
+}
+
+// awaitConfirmation reports whether all alerts are confirmed within the timeout.
+func (s *scene) awaitConfirmation(ctx context.Context, timeout time.Duration) bool {
 	deadline := time.Now().Add(timeout)
-	for s.err == nil && time.Now().Before(deadline) && pause.For(ctx, reportInterval) {
-		var r parley.Result
-		r, s.err = parley.Ask(ctx, s.demo.people[priya].client, parley.GetReport{Conversation: Room, ID: id})
-		if s.err == nil && r.Reports[0].State != parley.UrgentOpen {
-			return r.Reports[0].State == parley.UrgentConfirmed
+	for time.Now().Before(deadline) && pause.For(ctx, pollInterval) {
+		if s.countAlerts(ctx).Unconfirmed == 0 {
+			return s.err == nil
 		}
 	}
 	return false
 }
 
-func (s *scene) fire(ctx context.Context, o outage) {
-	if s.err == nil {
-		s.err = s.demo.postAlert(ctx, o, parley.AlertFiring)
+func (s *scene) fire(ctx context.Context, name, instance, summary string) {
+	if s.err != nil {
+		return
 	}
+	o := outage{name, instance, summary, time.Now()}
+	s.firing = append(s.firing, o)
+	s.err = s.demo.postAlert(ctx, o, parley.AlertFiring)
 }
 
-func (s *scene) resolve(ctx context.Context, o outage) {
-	if s.err == nil {
-		s.err = s.demo.postAlert(ctx, o, parley.AlertResolved)
+func (s *scene) resolveAll(ctx context.Context) {
+	for s.err == nil && len(s.firing) > 0 {
+		s.err = s.demo.postAlert(ctx, s.firing[0], parley.AlertResolved)
+		if s.err == nil {
+			s.firing = s.firing[1:]
+		}
 	}
 }

@@ -21,8 +21,7 @@ const (
 
 const topic = "Checkout is slow since v2.41"
 
-// confirmTimeout is how long the scene waits for the visitor's confirmation. The urgent message stays
-// open after that.
+// confirmTimeout is how long the scene waits for the visitor's confirmation.
 const confirmTimeout = 45 * time.Second
 
 //go:embed latency.png
@@ -30,6 +29,8 @@ var latencyGraph []byte
 
 // writeHistory writes what has happened before the first visitor arrives.
 func (s *scene) writeHistory(ctx context.Context) {
+	s.fire(ctx, "PodRestarting", "web-2", "checkout has restarted twice")
+	s.resolveAll(ctx)
 	s.say(ctx, mateo, "Support has three tickets about a slow checkout. Is anybody else seeing this?")
 	log := s.say(ctx, ingrid, "Yes, and the log is full of these:\n"+
 		"```\n"+
@@ -48,19 +49,24 @@ func (s *scene) writeHistory(ctx context.Context) {
 }
 
 // playIncident is what a visitor sees after joining the room.
-func (s *scene) playIncident(ctx context.Context, visitor string, alert outage) {
-	s.fire(ctx, alert)
-	s.typeFor(ctx, priya, 3*time.Second)
-	page := s.page(ctx, priya, fmt.Sprintf("@%s OK to roll back? Please confirm.", visitor))
+func (s *scene) playIncident(ctx context.Context, visitor string) {
+	s.fire(ctx, "PoolExhausted", "db-1", "All 20 connections are in use. Owner: @"+ingrid)
+	s.confirmAll(ctx, ingrid)
+	s.typeFor(ctx, ingrid, time.Second)
+	s.say(ctx, ingrid, fmt.Sprintf("I have this one. %s, please take the next. "+
+		"The line under the room's name lists them all.", visitor))
+	s.putOnCall(ctx, visitor)
+	s.typeFor(ctx, mateo, 2*time.Second)
+	s.fire(ctx, "CheckoutLatencyHigh", "web-1", "p99 latency of checkout is above 1.5 s")
 
-	answer := "Thanks! Rolling back to v2.40. Watch the alert above."
-	if !s.awaitConfirmation(ctx, page, confirmTimeout) {
-		answer = "No confirmation yet, so I am going ahead: rolling back to v2.40. Watch the alert above."
+	answer := "Thanks! Rolling back to v2.40. Watch the alerts above."
+	if !s.awaitConfirmation(ctx, confirmTimeout) {
+		answer = "No confirmation yet, so I am going ahead: rolling back to v2.40. Watch the alerts above."
 	}
 	s.typeFor(ctx, mateo, time.Second)
 	s.say(ctx, mateo, answer)
 	s.typeFor(ctx, ingrid, 3*time.Second)
-	s.resolve(ctx, alert)
+	s.resolveAll(ctx)
 
 	s.typeFor(ctx, ingrid, 2*time.Second)
 	s.say(ctx, ingrid, "Back to normal. We have had this before: search for *pool exhausted*.")

@@ -14,23 +14,25 @@ import (
 	"github.com/parley-chat/parley/internal/wait"
 )
 
-// TestDemoPlaysForEachVisitor has two visitors, of whom only the first confirms. Then the demo is restarted.
+// TestDemoPlaysForEachVisitor has two visitors, who are on call in turn. Only the first confirms. Then the demo
+// is restarted.
 func TestDemoPlaysForEachVisitor(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("starts a cluster")
 	}
+	duringScene := []parley.AlertStatus{parley.AlertStatusPaging, parley.AlertStatusConfirmed}
 	dir := t.TempDir()
 	d := startDev(t, dir, "--demo", "--nodes", "1")
-	ann, ben := visitDemo(t, d, "Ann"), visitDemo(t, d, "Ben")
+	ann := visitDemo(t, d, "Ann")
 	page := ann.awaitPage()
-	ben.awaitPage()
-	ann.wantAlerts(parley.AlertFiring, parley.AlertFiring)
-	ann.do(parley.Confirmation("Ann", demo.Room, page))
+	ben := visitDemo(t, d, "Ben")
+	ann.wantAlerts(duringScene...)
+	ann.do(page.Confirmation("Ann"))
 	wait.Until(t, "the last hint", func() bool {
 		return slices.ContainsFunc(ann.history(), func(m parley.Message) bool { return strings.Contains(m.Body, "*Kill*") })
 	})
-	ann.wantAlerts(parley.AlertFiring, parley.AlertResolved)
+	ben.awaitPage()
 	if found := ann.ask(parley.Search{Words: []string{"pool", "exhausted"}}).Messages; len(found) < 2 {
 		t.Errorf("the search finds only its hint: %v", found)
 	}
@@ -45,9 +47,9 @@ func TestDemoPlaysForEachVisitor(t *testing.T) {
 	if after := len(ann.history()); after != before {
 		t.Errorf("the room had %d messages, and has %d after a restart", before, after)
 	}
-	ann.wantAlerts(parley.AlertResolved, parley.AlertResolved)
+	ann.wantAlerts()
 	visitDemo(t, d, "Cleo").awaitPage()
-	ann.wantAlerts(parley.AlertFiring, parley.AlertResolved, parley.AlertResolved)
+	ann.wantAlerts(duringScene...)
 
 	socket := filepath.Join(dir, "n1", adminapi.SocketName)
 	if _, errs, status := runParley(t, "", "admin", "policy", "auth", "required", "--admin-socket", socket); status != 0 {
@@ -135,27 +137,27 @@ func (v demoVisitor) history() []parley.Message {
 	return v.ask(parley.History{Of: demo.Room}).Messages
 }
 
-// awaitPage returns the urgent message that waits for the visitor.
-func (v demoVisitor) awaitPage() parley.MessageID {
+// awaitPage waits until the visitor is on call and paged, and returns the report of that alert.
+func (v demoVisitor) awaitPage() parley.Report {
 	v.t.Helper()
 	var reports []parley.Report
-	wait.Until(v.t, "an urgent message for "+v.name, func() bool {
+	wait.Until(v.t, "an alert for "+v.name, func() bool {
+		onCall := v.ask(parley.ListAlerts{Room: demo.Room}).Alerts.OnCall
 		reports = v.ask(parley.ListUrgent{User: v.name}).Reports
-		return len(reports) == 1
+		return onCall == v.name && len(reports) == 1
 	})
-	return reports[0].Message.ID
+	return reports[0]
 }
 
-// wantAlerts checks the states of the room's alerts, in alphabetical order.
-func (v demoVisitor) wantAlerts(want ...string) {
+// wantAlerts checks the statuses of the room's alerts that fire.
+func (v demoVisitor) wantAlerts(want ...parley.AlertStatus) {
 	v.t.Helper()
-	var got []string
-	for _, m := range v.history() {
-		if state := m.Attributes.Get(parley.AttrAlert); state != "" {
-			got = append(got, state)
+	var got []parley.AlertStatus
+	for _, a := range v.ask(parley.ListAlerts{Room: demo.Room}).Alerts.Alerts {
+		if a.Status != parley.AlertStatusResolved {
+			got = append(got, a.Status)
 		}
 	}
-	slices.Sort(got)
 	if !slices.Equal(got, want) {
 		v.t.Errorf("the alerts are %q, want %q", got, want)
 	}
