@@ -36,6 +36,8 @@ func testAdministration(t *testing.T, browser context.Context, c *local.Cluster)
 	ada.until(exports + `.then(profile => profile.isAdministrator())`)
 	ada.Do(click(".me"), click("#administer"), click("#browser-push .go"))
 	ada.sees("#browser-push", "are on")
+	ada.Do(typeInto("#push-host input", "ntfy.example.org\r"))
+	ada.sees("#push-host", "can now add devices at ntfy.example.org")
 
 	takeLink := func() string {
 		ada.Do(visible(".new-url input"))

@@ -32,7 +32,8 @@ func TestAlerts(t *testing.T) {
 	ben := onPhone(t, browser, address, "Ben")
 	ben.Do(script(`location.hash = '#ops'`), click(".outside .go"), click(".fold"), click("#on-call summary"),
 		script(`document.querySelector('[name=onCall]').value = 'Ben'`), click("#on-call .go"))
-	ben.Do(click(".fold"))
+	ben.sees(".warning", "device")
+	ben.Do(click(".warning .go"), click(".fold"))
 	ben.sees("#alert-summary", "Nothing firing · Ben on call · 1 problem")
 
 	harness.MustDo(t, mara, parley.SetRole{Room: "#ops", Role: parley.RoomMember})
@@ -88,6 +89,13 @@ func TestAlerts(t *testing.T) {
 	ben.sees(".aim.confirmed .urgent", "Confirmed by Ben")
 	ben.until(`alarm.hidden`)
 	ben.Screenshot("alerts-confirmed.png")
+
+	ben.Do(click(".fold"), visible("#hooks .adopt"), script(`void hooks.scrollIntoView()`))
+	ben.Screenshot("webhooks.png")
+	ben.Do(click("#hooks .adopt"), click(".confirm .go"))
+	ben.sees(".warning", "still knows")
+	ben.sees("#hooks", "created by Ben")
+	ben.Screenshot("warning.png")
 }
 
 const mouseDown, mouseUp = "mousePressed", "mouseReleased"

@@ -359,6 +359,7 @@ func (m team) editedSettings() {
 			m.T.Errorf("the form has sent %s, want %s", got, step.want)
 		}
 	}
+	m.Do(click(".warning .go")) // Jonas is on call without a device
 }
 
 func (m team) order() {

@@ -65,3 +65,6 @@ export async function createResetLink(user) {
 export const isBrowserPushEnabled = async () => Boolean((await call('GetPolicy')).browserPush);
 
 export const enableBrowserPush = () => call('EnableBrowserPush');
+
+/** @param {string} host a public host with https on port 443 */
+export const allowPushHost = host => call('AllowPushHost', { host });

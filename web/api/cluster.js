@@ -52,6 +52,8 @@ export const cluster = {
 export const clusterChanged = new Signal();
 /** @type {Signal} What was read before this may be stale. */
 export const majorityRegained = new Signal();
+/** @type {Signal<string>} A command has succeeded, but has a bad consequence, such as a room that cannot page. */
+export const warned = new Signal();
 
 /** Waits while no node has a majority. */
 export async function whenMajority() {
@@ -172,6 +174,7 @@ async function attemptCall(origin, method, request, timeoutMs, authorization) {
   const { answer, asOf } = await post(origin, path, request, timeoutMs, authorization);
   // The views have reloaded what was stale, and would not do so again.
   if (asOf && !cluster.alone) throw new TransientError({ message: 'the majority is back' });
+  if (answer.warning) warned.emit(answer.warning);
   return answer;
 }
 

@@ -315,3 +315,10 @@ export async function addWebhook(room, label, urgent) {
  * @param {string} tokenId
  */
 export const revokeWebhook = (room, tokenId) => call('RevokeToken', { user: login.user, room, tokenId });
+
+/**
+ * Makes the user the creator of a webhook, which keeps its URL.
+ * @param {string} room
+ * @param {string} tokenId
+ */
+export const adoptWebhook = (room, tokenId) => command('AdoptWebhook', { room, tokenId });

@@ -13,7 +13,7 @@ import { isMe } from '../model/message.js';
 import { isOnline, presenceChanged, refreshPresence } from '../model/presence.js';
 import { prefers, profileChanged, pushEnabled, setPreference } from '../model/profile.js';
 import {
-  addWebhook, changeSettings, invite, isMember, listWebhooks, loadRoom, MAX_LISTED_MEMBERS,
+  addWebhook, adoptWebhook, changeSettings, invite, isMember, listWebhooks, loadRoom, MAX_LISTED_MEMBERS,
   namesStartingWith, rankOf, requireOutsider, revokeWebhook, rightsIn, Role, roomChanged, roomNamed, setRole,
 } from '../model/rooms.js';
 import { fetchTranscript } from '../model/timeline.js';
@@ -420,7 +420,16 @@ function drawWebhooks({ name, moderates, speaks, pages }) {
       make('span', { className: 'name' }, label, urgent && ' (urgent)'),
       make('small', {}, `created by ${creator}`),
       (moderates || isMe(creator)) &&
-        iconButton('close', `Revoke the webhook ${label}`, () => revoke(tokenId, label)))));
+        iconButton('close', `Revoke the webhook ${label}`, () => revoke(tokenId, label)),
+      moderates && !isMe(creator) && button(`Take over from ${creator}`, () => adopt(tokenId, label),
+        { className: 'adopt', ariaLabel: `Take over from ${creator}: ${label}` }))));
+  };
+  /** @type {(tokenId: string, label: string) => Promise<void>} */
+  const adopt = async (tokenId, label) => {
+    const consequence = 'It keeps its URL, and from now on depends on your rights instead of those of its creator.';
+    if (!await confirmAction(`Take over the webhook ${label}?`, consequence, 'Take over')) return;
+    await adoptWebhook(name, tokenId);
+    await refresh();
   };
   /** @type {(tokenId: string, label: string) => Promise<void>} */
   const revoke = async (tokenId, label) => {

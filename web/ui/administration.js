@@ -1,8 +1,8 @@
-// The dialog of administrators: notifications for browsers, invitations, and people.
+// The dialog of administrators: notifications, invitations, and people.
 
 import {
-  createInvitation, createResetLink, enableBrowserPush, isBrowserPushEnabled, listAccounts, listInvitations,
-  revokeInvitation, setDisabled,
+  allowPushHost, createInvitation, createResetLink, enableBrowserPush, isBrowserPushEnabled, listAccounts,
+  listInvitations, revokeInvitation, setDisabled,
 } from '../api/administration.js';
 import { asRefusal } from '../api/errors.js';
 import { capitalize, formatMoment, sentence } from '../lib/format.js';
@@ -26,6 +26,7 @@ export function initAdministration() {
   dialog.addEventListener('click', event => event.target === dialog && dialog.close());
   dialog.addEventListener('close', () => $('.me').focus());
   $('#browser-push button').onclick = () => act(turnOnBrowserPush);
+  $('#push-host').onsubmit = onSubmit(({ host }) => act(() => allowHost(host.trim())));
   $('#invite').onsubmit = onSubmit(({ uses, days }) => act(() => invite(Number(uses), Number(days))));
   $('#find-person').oninput = () => {
     pages = 1;
@@ -91,6 +92,15 @@ async function loadBrowserPush() {
 async function turnOnBrowserPush() {
   await enableBrowserPush();
   $('#browser-push').focus(); // the button is about to go
+}
+
+/** @param {string} host */
+async function allowHost(host) {
+  const result = $('#push-host b');
+  result.textContent = '';
+  await allowPushHost(host);
+  result.textContent = `People can now add devices at ${host}.`;
+  $input('#push-host input').value = '';
 }
 
 /* Invitations */

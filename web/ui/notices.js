@@ -1,11 +1,12 @@
-// What interrupts the user: refusals of the cluster, and notifications from an open tab.
+// What interrupts the user: refusals and warnings of the cluster, and notifications from an open tab.
 
+import { warned } from '../api/cluster.js';
 import { Refusal } from '../api/errors.js';
 import { sentence } from '../lib/format.js';
 import { isRoom } from '../lib/names.js';
 import { authorText, conversationOf, summaryOf } from '../model/message.js';
 import { showHint } from './composer.js';
-import { $, button } from './dom.js';
+import { $, button, make, showDialog } from './dom.js';
 import { goToConversation, navigate } from './router.js';
 
 let offeredNotifications = false;
@@ -20,8 +21,24 @@ export function initNotices() {
   });
   addEventListener('pointerdown', () => card.hidePopover());
   addEventListener('keydown', () => card.hidePopover());
+  warned.listen(showWarning);
   // The user has tapped a push notification.
   navigator.serviceWorker?.addEventListener('message', ({ data: hash }) => navigate('/' + hash));
+}
+
+/**
+ * A warning gets a dialog, because the user believes that all is well and is about to go on.
+ * @param {string} warning
+ */
+function showWarning(warning) {
+  const title = 'Done, with a warning';
+  const dialog = make('dialog', { className: 'sheet warning', role: 'alertdialog', ariaLabel: title });
+  dialog.setAttribute('aria-describedby', 'warning');
+  dialog.append(make('div', {},
+    make('h2', {}, title),
+    make('p', { id: 'warning' }, sentence(warning)),
+    make('p', { className: 'choices' }, button('OK', () => dialog.close(), { className: 'go' }))));
+  showDialog(dialog);
 }
 
 /** @param {Message} message */
