@@ -65,7 +65,9 @@ func (f *FSM) listAlerts(q parley.ListAlerts) parley.Result {
 }
 
 func sortForList(alerts []*alert) (sorted []*alert) {
-	slices.SortFunc(alerts, func(a, b *alert) int { return cmp.Or(cmp.Compare(b.FiredAt, a.FiredAt), compareAge(b, a)) })
+	slices.SortFunc(alerts, func(a, b *alert) int {
+		return cmp.Or(cmp.Compare(b.FiredAt, a.FiredAt), cmp.Compare(b.Began, a.Began), cmp.Compare(a.Title, b.Title), compareAge(b, a))
+	})
 	for _, status := range statusOrder {
 		for _, a := range alerts {
 			if a.status() == status {
