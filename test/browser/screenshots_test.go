@@ -5,6 +5,8 @@ import (
 	"encoding/base64"
 	"flag"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"testing"
@@ -13,6 +15,7 @@ import (
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 
+	"github.com/parley-chat/parley/cmd/parley/adminapi"
 	"github.com/parley-chat/parley/cmd/parley/cli/demo"
 	"github.com/parley-chat/parley/test/internal/harness"
 	"github.com/parley-chat/parley/test/internal/webclient"
@@ -26,24 +29,31 @@ const (
 	imageScale = 1.25
 )
 
-// TestReadmeImages visits 'parley dev --demo' as a newcomer does, and makes the images of the README.
+// TestReadmeImages visits 'parley dev --demo' as a newcomer who has added a device, and makes the images of the README.
 func TestReadmeImages(t *testing.T) {
 	if *readmeImages == "" {
 		t.Skip("'make screenshots' runs this") // it changes files of the repository
 	}
 	browser := webclient.StartBrowser(t, chromedp.Flag("disable-lcd-text", true), chromedp.Flag("font-render-hinting", "none"),
 		chromedp.Flag("autoplay-policy", "no-user-gesture-required"))
-	c := startDevCluster(t, harness.Binary, "--demo", "--restart-after=0")
+	dir := t.TempDir()
+	c := startDevCluster(t, harness.Binary, "--demo", "--restart-after=0", "--dir", dir)
+	ntfy := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	t.Cleanup(ntfy.Close)
+	harness.RunParley(t, "admin", "policy", "push-hosts", ntfy.Listener.Addr().String(),
+		"--admin-socket", filepath.Join(dir, "n1", adminapi.SocketName))
 
 	ann := open(t, browser, c.address+"/"+demo.Room)
-	ann.setScreen(1040, 752, "light")
-	ann.Do(typeInto("#name", "Ann\r"), click(".outside .go"))
+	ann.setScreen(1040, 700, "light")
+	ann.Do(typeInto("#name", "Ann\r"), visible(".outside .go"))
+	ann.until(exports + fmt.Sprintf(`.then(profile => profile.addDevice(%q))`, ntfy.URL+"/ann"))
+	ann.Do(click(".outside .go"))
 	ann.sees(".firing", "CheckoutLatencyHigh")
 	ann.sees("#alarm", "CheckoutLatencyHigh")
-	ann.sees(".paging .urgent", "Ann is active")
+	ann.sees(".paging .urgent", "Sent to Ann")
 	ann.sees("#alert-summary", "2 firing · 1 unconfirmed · Ann on call")
 	desktop := ann.capture()
-	ann.setScreen(360, 760, "dark")
+	ann.setScreen(360, 708, "dark")
 	ann.Do(click("#alert-summary"))
 	ann.sees("#alert-list .confirmed", "by Ingrid")
 	phone := ann.capture()
@@ -74,7 +84,7 @@ func composeOverview(t *testing.T, browser context.Context, desktop, phone []byt
 		t.Fatal(err)
 	}
 	overview := person{webclient.OpenURL(t, browser, "file://"+page)}
-	overview.setScreen(1504, 832, "light")
+	overview.setScreen(1504, 780, "light")
 	return overview.capture()
 }
 
