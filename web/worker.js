@@ -78,6 +78,7 @@ async function getPage(event) {
  * @property {string} title
  * @property {string} body
  * @property {string} tag the ID of the message; for alerts, it stands for their webhook
+ * @property {boolean} [alerts] it is about alerts, or withdraws them
  * @property {string} [selection] the alerts that the notification counts
  * @property {string} [conversation] absent in a test, and for a change to the account
  * @property {boolean} [urgent]
@@ -102,8 +103,8 @@ worker.addEventListener('notificationclick', event => {
 });
 
 /** @param {Push} push */
-async function openMessage({ conversation, tag, selection }) {
-  const hash = conversation === undefined ? '' : toHash(conversation, selection ? 'alerts' : tag);
+async function openMessage({ conversation, tag, alerts }) {
+  const hash = conversation === undefined ? '' : toHash(conversation, alerts ? 'alerts' : tag);
   const [tab] = await worker.clients.matchAll({ type: 'window', includeUncontrolled: true });
   if (!tab) return worker.clients.openWindow('/' + hash);
   tab.postMessage(hash);
