@@ -106,9 +106,13 @@ func (v *server) ask(ctx context.Context, q parley.Query) (r parley.Result, err 
 	return r, err
 }
 
+// newRootSession returns a session for one action of root. Every node knows the IDs of earlier sessions. So a stolen
+// one could use their next numbers, and root's commands would get the stored "ok" without having any effect.
+func (v *server) newRootSession() *parley.Session { return parley.NewSession(v.auth.Root()) }
+
 // do runs a command with the rights of root, and returns a refusal as an error.
 func (v *server) do(ctx context.Context, cmd parley.Command) (parley.Result, error) {
-	res, err := v.adminSession.Do(ctx, cmd)
+	res, err := v.newRootSession().Do(ctx, cmd)
 	noteWarning(ctx, res.Warning)
 	if e, ok := errors.AsType[*parley.Error](err); ok && e.Code == parley.CodeBadRequest {
 		return res, e // it has been refused, and the session's note "not sent" would only confuse

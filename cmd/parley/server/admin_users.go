@@ -73,9 +73,10 @@ func (v *server) deleteUsers(ctx context.Context, names []string) error {
 
 // runForUsers runs pipelined commands about users. A user that no longer exists is not an error.
 func (v *server) runForUsers(ctx context.Context, commands []parley.Command) error {
+	session := v.newRootSession()
 	errs := make(chan error, len(commands))
 	for _, c := range commands {
-		v.adminSession.Start(ctx, c, func(r parley.Result, err error) {
+		session.Start(ctx, c, func(r parley.Result, err error) {
 			noteWarning(ctx, r.Warning)
 			if err == nil && r.Code != parley.CodeNoSuchUser {
 				err = r.Err()

@@ -18,7 +18,6 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/cmd/parley/server/acme"
 	"github.com/parley-chat/parley/internal/certs"
 	"github.com/parley-chat/parley/node"
@@ -59,8 +58,7 @@ type server struct {
 	budget *transport.Budget // quotas that all gateways share
 	irc    *irc.Gateway
 
-	admin        *adminServer
-	adminSession *parley.Session // for the commands of administrators
+	admin *adminServer
 
 	drainClients  context.CancelFunc // starts a graceful shutdown of all client connections
 	clientsClosed chan struct{}      // closed when no client connection is left
@@ -143,7 +141,6 @@ func (v *server) start(ctx context.Context) (err error) {
 	v.auth = auth.New(auth.Config{
 		Cluster: v.node, Node: v.settings.Node.Name, Logger: v.log, Metrics: v.reg,
 	})
-	v.adminSession = parley.NewSession(v.auth.Root())
 	v.budget = transport.NewBudget(v.node.Leadership)
 	v.budget.HasRelay = v.node.HasRelay
 	v.irc = v.newIRC()
