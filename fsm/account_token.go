@@ -144,8 +144,9 @@ func (c *addTokenCmd) apply(st *state, _ origin) reply {
 		created: st.now,
 		urgent:  c.Token.Urgent,
 	}
-	// Replacing a webhook's token would hide the webhook from its creator.
-	if old := l.token(t.hash.ID()); old != nil && old.isWebhook() {
+	// Replacing a webhook's token would hide the webhook from its creator. Replacing any other would end
+	// its login without a word to its devices.
+	if old := l.token(t.hash.ID()); old != nil && (old.isWebhook() || old.hash != t.hash) {
 		return refusedTokenIDTaken
 	}
 	// Expired tokens are deleted now, so that they do not count against the quota.
@@ -206,14 +207,16 @@ func (c *revokeTokenCmd) removeDevices(st *state, as actor) {
 	const why = "the login that added it has ended"
 	logsOut := as.byToken && parley.TokenID(as.credential) == c.ID
 	for _, it := range slices.Clone(st.profiles.of[c.User].deviceItems()) {
+		// The web client gives up its subscription with its login, even if another login has stored that again.
+		isOwnSubscription := it.deviceID() == c.ID.String()
 		switch d := *it.device; {
-		case d.Token != c.ID:
+		case d.Token != c.ID && !isOwnSubscription:
 		case logsOut && !d.Browser:
 			d.Token = 0
 			st.putDevice(c.User, it, d)
 		default:
 			st.removeDevice(c.User, it, why)
-			if it.deviceID() != c.ID.String() { // a browser's own subscription is expected to end with its login
+			if !isOwnSubscription {
 				st.tellAboutDevice(c.User, it, "was removed, because "+why+". Add it again if you need it.")
 			}
 		}
