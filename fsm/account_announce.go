@@ -39,31 +39,46 @@ const (
 	AnnounceRemoval     AnnouncementKind = 3 // this device was removed
 )
 
-const (
-	// maxRemovedDevices is how many removed devices of one user can wait for their last notification.
-	maxRemovedDevices = 2 * maxDevices
-	// maxAnnouncedUsers is how many users can have pending announcements before these users must wait
-	// to add further devices.
-	maxAnnouncedUsers = 1000
-)
+// maxRemovedDevices is how many removed devices of one user can wait for their last notification.
+const maxRemovedDevices = 2 * maxDevices
 
-// announcements holds the pending announcements by user. Each is also a record in checkpoint.Records.
-type announcements map[string]map[AnnouncementID]Announcement
+// announcements holds the pending announcements. Each is also a record in checkpoint.Records.
+type announcements struct {
+	of    map[string]map[AnnouncementID]Announcement // by user
+	space uint64                                     // bytes that they count against maxProfiles when a device is added
+}
+
+func newAnnouncements() announcements {
+	return announcements{of: make(map[string]map[AnnouncementID]Announcement)}
+}
+
+// space returns the bytes that an announcement counts for, which is 0 for the zero value.
+func (a Announcement) space() uint64 {
+	return uint64(len(a.User) + len(a.Device.Key) + len(a.Device.Value) + len(a.Text))
+}
 
 func (id AnnouncementID) key() string {
 	return fmt.Sprintf("%s%s\x00%x.%d", prefixAnnouncement, id.User, id.Added, id.Kind)
 }
 
-func (all announcements) set(a Announcement) {
-	if all[a.User] == nil {
-		all[a.User] = make(map[AnnouncementID]Announcement)
+func (all *announcements) set(a Announcement) {
+	if all.of[a.User] == nil {
+		all.of[a.User] = make(map[AnnouncementID]Announcement)
 	}
-	all[a.User][a.AnnouncementID] = a
+	all.space += a.space() - all.of[a.User][a.AnnouncementID].space()
+	all.of[a.User][a.AnnouncementID] = a
+}
+
+func (all *announcements) spaceOf(user string) (space uint64) {
+	for _, a := range all.of[user] {
+		space += a.space()
+	}
+	return space
 }
 
 // devicesAwaiting returns AnnouncementID.Added of a user's announcements of one kind, in no particular order.
-func (all announcements) devicesAwaiting(user string, kind AnnouncementKind) (added []uint64) {
-	for id := range all[user] {
+func (all *announcements) devicesAwaiting(user string, kind AnnouncementKind) (added []uint64) {
+	for id := range all.of[user] {
 		if id.Kind == kind {
 			added = append(added, id.Added)
 		}
@@ -87,9 +102,10 @@ func (st *state) putAnnouncement(a Announcement) {
 }
 
 func (st *state) dropAnnouncement(id AnnouncementID) {
-	delete(st.announcements[id.User], id)
-	if len(st.announcements[id.User]) == 0 {
-		delete(st.announcements, id.User)
+	st.announcements.space -= st.announcements.of[id.User][id].space()
+	delete(st.announcements.of[id.User], id)
+	if len(st.announcements.of[id.User]) == 0 {
+		delete(st.announcements.of, id.User)
 	}
 	st.setRecord(id.key(), "")
 }
@@ -112,7 +128,7 @@ func (st *state) announceTo(user string, it profileItem, kind AnnouncementKind, 
 		Device:         Item{it.key, it.value},
 		Tag:            parley.MessageID(position(st.index+1, entryPositions-1) + uint64(kind)),
 		Text:           text,
-		Count:          st.announcements[user][id].Count + 1,
+		Count:          st.announcements.of[user][id].Count + 1,
 	})
 }
 
@@ -125,7 +141,7 @@ func (st *state) announceRemoval(user string, it profileItem, text string) {
 		return
 	}
 	youngest := slices.Max(removed)
-	for id := range st.announcements[user] {
+	for id := range st.announcements.of[user] {
 		if id.Added == youngest {
 			st.dropAnnouncement(id)
 		}
@@ -142,7 +158,7 @@ type Announced struct {
 func (a Announcement) Done() Announced { return Announced{a.AnnouncementID, a.Count} }
 
 func (done Announced) apply(st *state) {
-	switch a, ok := st.announcements[done.User][done.AnnouncementID]; {
+	switch a, ok := st.announcements.of[done.User][done.AnnouncementID]; {
 	case a.Count > done.Count:
 		a.Count -= done.Count
 		st.putAnnouncement(a)
@@ -154,7 +170,7 @@ func (done Announced) apply(st *state) {
 // Announcements returns the pending announcements, sorted by the age of the device, oldest first, and then by kind.
 func (f *FSM) Announcements() (all []Announcement) {
 	f.mu.RLock()
-	for _, ofUser := range f.st.announcements {
+	for _, ofUser := range f.st.announcements.of {
 		all = slices.AppendSeq(all, maps.Values(ofUser))
 	}
 	f.mu.RUnlock()
@@ -168,6 +184,6 @@ func (f *FSM) Announcements() (all []Announcement) {
 func (f *FSM) Announcement(id AnnouncementID) (Announcement, bool) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	a, ok := f.st.announcements[id.User][id]
+	a, ok := f.st.announcements.of[id.User][id]
 	return a, ok
 }

@@ -220,7 +220,7 @@ func (c *setProfileCmd) check(actor) reply {
 }
 
 func (c *setProfileCmd) apply(st *state, from origin) reply {
-	if rep := c.admitDevice(st); rep.refused() {
+	if rep := c.admitDevice(st, from.as); rep.refused() {
 		return rep
 	}
 	p := st.profiles.of[c.User]
@@ -268,7 +268,7 @@ func (c *setProfileCmd) deviceState(st *state, from origin) deviceState {
 
 // admitDevice refuses a device whose host the policy does not allow, or one too many for the user.
 // Other items pass.
-func (c *setProfileCmd) admitDevice(st *state) reply {
+func (c *setProfileCmd) admitDevice(st *state, as actor) reply {
 	switch {
 	case !c.item().isDevice() || c.Value == "":
 	case st.policy.PushHosts.Service(c.DeviceHost) == "":
@@ -277,8 +277,18 @@ func (c *setProfileCmd) admitDevice(st *state) reply {
 		return refusedDeviceNeedsTLS
 	case st.profiles.devices[c.User] >= maxDevices && st.profiles.of[c.User].get(c.Item) == "":
 		return refusedTooManyDevices.withValue(maxDevices)
-	case len(st.announcements) >= maxAnnouncedUsers && len(st.announcements[c.User]) > 0:
-		return refusedTooManyAnnouncements.withValue(maxAnnouncedUsers)
+	default:
+		return st.admitAnnouncements(c.User, as)
+	}
+	return reply{}
+}
+
+// admitAnnouncements refuses a device while the profiles and the pending announcements together exceed the user's
+// quota. That bounds the announcements, although no removal is ever refused. Those who cause many are refused first.
+func (st *state) admitAnnouncements(user string, as actor) reply {
+	quota := as.profileQuota(st.profiles.of[user].space + st.announcements.spaceOf(user))
+	if st.announcements.space > 0 && st.profiles.space+st.announcements.space > quota {
+		return refusedTooManyAnnouncements.withValue(quota)
 	}
 	return reply{}
 }

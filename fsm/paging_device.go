@@ -126,11 +126,12 @@ func (st *state) dropDevicesOf(user string, t token) {
 func (st *state) announceNewDevice(user, key, host string) {
 	const advice = "If that was not you, tell an administrator."
 	name := st.displayName(user, user)
+	service := st.policy.PushHosts.Service(host) // below a wildcard, the host is a text of the client's choice
 	for _, it := range st.profiles.of[user].deviceItems() {
 		if it.key == key {
-			st.announceRemoval(user, it, fmt.Sprintf("A device at %s gets the notifications for %s in its place. %s", host, name, advice))
+			st.announceRemoval(user, it, fmt.Sprintf("A device at %s gets the notifications for %s in its place. %s", service, name, advice))
 		} else {
-			st.announceTo(user, it, AnnounceNewDevice, fmt.Sprintf("A device at %s now gets the notifications for %s. %s", host, name, advice))
+			st.announceTo(user, it, AnnounceNewDevice, fmt.Sprintf("A device at %s now gets the notifications for %s. %s", service, name, advice))
 		}
 	}
 }

@@ -185,7 +185,7 @@ var recordExamples = []recordExample{
 	exampleOf(checkpoint.Records, prefixAnnouncement, func(st *state, a *Announcement) {
 		a.User = "ann"
 		st.putAnnouncement(*a)
-	}, func(st *state) Announcement { return slices.Collect(maps.Values(st.announcements["ann"]))[0] }),
+	}, func(st *state) Announcement { return slices.Collect(maps.Values(st.announcements.of["ann"]))[0] }),
 
 	exampleOf(checkpoint.Records, prefixReset,
 		func(st *state, r *reset) { st.putReset("ann", *r) },

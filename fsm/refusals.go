@@ -202,8 +202,8 @@ var (
 		"the cluster may send notifications to this host only with TLS: begin the URL with https://")
 	refusedPushHostNotAllowed = defineRefusal(122, parley.CodePermissionDenied, parley.ReasonPushHostNotAllowed,
 		"the cluster may not send notifications to this host: root on a node can allow it with 'parley admin policy push-hosts'")
-	refusedTooManyAnnouncements = defineRefusal(79, parley.CodeMailboxFull, parley.ReasonTooManyDevices,
-		"your devices have not been told of your last change yet, and the limit of {value} users who wait for that is reached: try again later")
+	refusedTooManyAnnouncements = defineRefusal(79, parley.CodeMailboxFull, parley.ReasonAllProfilesFull,
+		"limit of {value} bytes in all profiles and in the pending notifications about devices reached: try again later")
 	refusedTooManyDevices = defineRefusal(123, parley.CodeMailboxFull, parley.ReasonTooManyDevices,
 		"limit of {value} devices for each user reached: remove one with 'parley notify remove'")
 	refusedNoSuchDevice = defineRefusal(215, parley.CodeBadRequest, parley.ReasonNoSuchDevice,

@@ -107,7 +107,7 @@ func newContents() contents {
 		administrators: make(map[string]bool),
 		links:          newLinks(),
 		sso:            newSSO(),
-		announcements:  make(announcements),
+		announcements:  newAnnouncements(),
 	}
 }
 
