@@ -16,9 +16,11 @@ const (
 	// announceResetFor is how long a password reset waits for push services. It must go on without them,
 	// because they may be down for days.
 	announceResetFor = 15 * time.Second
-	// announceFor is how long a leader retries any other announcement.
+	// announceFor is how long a leader retries any other announcement. Waiting for a throttle does not
+	// count, because a thief can make that last.
 	announceFor = time.Hour
 	// maxAnnouncing is how many announcements are under way to one push service, apart from those of resets.
+	// Each counts only for postTimeout, or a few users with failing devices could hold up all others.
 	maxAnnouncing = 256
 )
 
@@ -31,6 +33,12 @@ var announcementTitles = map[fsm.AnnouncementKind]string{
 	fsm.AnnounceSSOIdentity: "New SSO identity",
 	fsm.AnnounceNewDevice:   "New device",
 	fsm.AnnounceRemoval:     "This device was removed",
+}
+
+// startedAnnouncement says where an announcement is being sent, and since when.
+type startedAnnouncement struct {
+	service string
+	since   time.Time
 }
 
 // announce replicates which announcements are done, and starts those that may start. Until then, an
@@ -60,8 +68,10 @@ func (t *term) startAnnouncements(ctx context.Context) {
 	})
 	underWay := make(map[string]int) // by push service
 	busy := make(map[uint64]bool)    // by device; each gets one at a time, so that its removal comes last
-	for id, service := range t.announcing {
-		underWay[service]++
+	for id, started := range t.announcing {
+		if time.Since(started.since) < postTimeout {
+			underWay[started.service]++
+		}
 		busy[id.Added] = true
 	}
 	for _, a := range t.State.Announcements() {
@@ -74,7 +84,7 @@ func (t *term) startAnnouncements(ctx context.Context) {
 		if a.Kind != fsm.AnnounceReset && (busy[a.Added] || underWay[service] >= maxAnnouncing || !t.takeAnnounceToken(a.User)) {
 			continue
 		}
-		t.announcing[a.AnnouncementID] = service
+		t.announcing[a.AnnouncementID] = startedAnnouncement{service, time.Now()}
 		underWay[service]++
 		busy[a.Added] = true
 		t.running.Go(func() {
@@ -102,12 +112,12 @@ func (t *term) takeAnnounceToken(user string) bool {
 // Quiet hours do not apply, and neither does it matter if the user is disabled: whoever takes over an
 // account could otherwise arrange that nobody is told.
 func (s *Sender) deliverAnnouncement(ctx context.Context, service string, d parley.Device, a fsm.Announcement) {
-	limit := announceFor
+	retries := ctx
 	if a.Kind == fsm.AnnounceReset {
-		limit = announceResetFor
+		var cancel context.CancelFunc
+		retries, cancel = context.WithTimeout(ctx, announceResetFor)
+		defer cancel()
 	}
-	retries, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
 	j := s.newJob(jobAnnounce, a.User, a.Device)
 	j.Announcement = a.AnnouncementID
 	switch answer := s.postUntilAnswered(retries, service, d, j); {
@@ -122,16 +132,18 @@ func (s *Sender) deliverAnnouncement(ctx context.Context, service string, d parl
 	}
 }
 
-// postUntilAnswered retries a job without a pending delivery while its push service is down or overloaded, until
-// ctx ends.
+// postUntilAnswered retries a job without a pending delivery while its push service is down or overloaded, for
+// announceFor or until ctx ends.
 func (s *Sender) postUntilAnswered(ctx context.Context, service string, d parley.Device, j job) answer {
 	throttle := s.throttles.of(service)
+	var failingFor time.Duration
 	for failures := 0; ; failures++ {
 		for !chargeJob(throttle, j) {
-			if !pause.For(ctx, stepInterval) {
-				return answer{Text: "its rate limit is used up"}
+			if _, wanted := s.State.Announcement(j.Announcement); !wanted || !pause.For(ctx, stepInterval) {
+				return answer{}
 			}
 		}
+		began := time.Now()
 		a, err := s.send(ctx, d, j, hedgeAfter)
 		if !a.tookToken() {
 			throttle.refund()
@@ -141,6 +153,10 @@ func (s *Sender) postUntilAnswered(ctx context.Context, service string, d parley
 		}
 		unwanted := err == nil && a.Text == ""
 		if unwanted || !a.isTemporary() || !pause.For(ctx, pause.Backoff(failures, stepInterval, maxBackoff)) {
+			return a
+		}
+		failingFor += time.Since(began)
+		if failingFor >= announceFor {
 			return a
 		}
 	}

@@ -153,3 +153,48 @@ func TestThiefCannotSuppressAnnouncements(t *testing.T) {
 		}
 	})
 }
+
+// A thief can use up ntfy's rate limit for as long as he likes, for example with pages.
+func TestAnnouncementOutlastsARateLimit(t *testing.T) {
+	inWorld(t, func(w *world) {
+		throttle := w.sender.throttles.of("push.test")
+		throttle.mu.Lock()
+		throttle.pausedUntil = time.Now().Add(announceFor + time.Minute)
+		throttle.mu.Unlock()
+		w.announces = true
+		w.set("Bob", phone, "")
+		w.want(int(announceFor / time.Second))
+		w.want(70, removalNotification+"somebody who is logged in as that user has removed it.")
+	})
+}
+
+func TestFailingDevicesDoNotHoldUpTheAnnouncementsOfOthers(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.serveOther(func(resp http.ResponseWriter, _ *http.Request) { resp.WriteHeader(http.StatusServiceUnavailable) })
+		w.policy("*.test", true)
+		w.announces = true
+		for i := range maxAnnouncing/announceRate.Burst + 1 {
+			user := fmt.Sprint("eve", i)
+			w.join(user)
+			for topic := range announceRate.Burst + 1 {
+				w.set(user, phone, fmt.Sprintf(`{"endpoint":"https://other.test/%d"}`, topic))
+			}
+		}
+		w.want(2)
+		w.set("Bob", phone, "")
+		w.want(15, removalNotification+"somebody who is logged in as that user has removed it.")
+	})
+}
+
+func TestAnnouncementEndsWhenItsServiceStaysDown(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.serveOther(func(resp http.ResponseWriter, _ *http.Request) { resp.WriteHeader(http.StatusServiceUnavailable) })
+		w.subscribe("Bob", "other.test")
+		w.announces = true
+		w.set("Bob", phone, "")
+		w.want(int((announceFor + 2*maxBackoff) / time.Second))
+		if pending := w.state.Announcements(); len(pending) > 0 {
+			t.Errorf("still pending: %+v", pending)
+		}
+	})
+}

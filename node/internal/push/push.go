@@ -140,8 +140,8 @@ type term struct {
 	probing  map[deviceKey]bool           // the failing devices that have an attempt in flight
 	sentAt   map[notificationID]time.Time // recently delivered notifications, for deduplication
 
-	announcing     map[fsm.AnnouncementID]string // the announcements that are under way, with their push services
-	announceLimits map[string]fair.TokenBucket   // by user; see announceRate
+	announcing     map[fsm.AnnouncementID]startedAnnouncement // those that are under way
+	announceLimits map[string]fair.TokenBucket                // by user; see announceRate
 
 	mu        sync.Mutex
 	results   []*attempt      // finished attempts that the next step collects; guarded by mu
@@ -169,7 +169,7 @@ func (s *Sender) Run(ctx context.Context, store func(fsm.NotificationProgress) e
 		probing:      make(map[deviceKey]bool),
 		sentAt:       make(map[notificationID]time.Time),
 
-		announcing:     make(map[fsm.AnnouncementID]string),
+		announcing:     make(map[fsm.AnnouncementID]startedAnnouncement),
 		announceLimits: make(map[string]fair.TokenBucket),
 	}
 	defer s.client.CloseIdleConnections()
