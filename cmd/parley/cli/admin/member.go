@@ -75,8 +75,8 @@ func (r *adminCmd) showToken(t adminapi.JoinToken) error {
 const stolenAdvice = `All logins by ticket have ended, and so have the invitations and reset links that were made at %[1]s.
 Stop %[1]s and delete its data. If its machine was stolen:
   - Check the remaining nodes, and the roles in 'parley admin users'. The thief may have added his own.
-  - Then run 'parley admin revoke --since TIME', with a time before the theft. Until you do, the
-    thief keeps the passwords, tokens and devices that he has made.
+  - Then run 'parley admin revoke --since TIME', with a time before the theft, and again with --yes.
+    Until you do, the thief keeps the passwords, tokens and devices that he has made.
   - Delete the DNS records that point to %[1]s.
   - Discard the join commands that were not used yet. They lead to %[1]s, which knows their tokens.
   - Replace and revoke a certificate that you have uploaded or given with --client-cert.
