@@ -118,18 +118,14 @@ func TestConversationNotifiesOnceAMinute(t *testing.T) {
 
 func TestWebhookAlertNotifiesAgainWhenItGrows(t *testing.T) {
 	inWorld(t, func(w *world) {
-		hook := parley.Token{Scope: parley.ScopeSend, Room: "#ops", Label: "prometheus"}
-		hook.Issue("ann")
-		w.do("Ann", parley.AddToken{User: "ann", Token: hook})
-		room, _ := w.state.Account("#ops")
-		w.actors["#Ops"] = &parley.Actor{User: "#Ops", Incarnation: room.Incarnation, Credential: uint64(hook.Hash.ID()), ByToken: true}
+		hook := w.addWebhook("Ann", "prometheus")
 		w.set("Bob", "notify-all:#Ops", "yes")
-		w.send("#Ops", "#ops", "*one*", "alerts=a,f,1,0", "key=k", "kind=notice")
+		w.post(hook, parley.AlertStateFiring, "*one*")
 		w.want(70, "Bob < prometheus (bot) in #Ops: one")
-		w.send("#Ops", "#ops", "two", "alerts=a,f,1,0 b,f,2,0", "key=k", "kind=notice")
+		w.post(hook, parley.AlertStateFiring, "two", "*one*")
 		w.want(70, "Bob < prometheus (bot) in #Ops: two")
-		w.send("#Ops", "#ops", "resolved", "alerts=a,r,1,3 b,r,2,3", "key=k", "kind=notice")
-		w.wantIdle()
+		w.post(hook, parley.AlertStateResolved, "two", "*one*")
+		w.want(140)
 	})
 }
 

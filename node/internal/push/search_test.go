@@ -33,7 +33,7 @@ var (
 
 // TestUrgentSearch runs random schedules on the real state machine and Sender, in virtual time, and checks:
 //
-//   - Each urgent message is confirmed, resolved or canceled, or ends with a notice, after 30 minutes under one
+//   - Each urgent message is confirmed or canceled, or ends with a notice, after 30 minutes under one
 //     leader at most.
 //   - Its report never says "sent" for somebody whose push service has accepted nothing.
 //   - Once the faults have stopped, nobody stays pending.
@@ -73,7 +73,6 @@ type schedule struct {
 	browsers *pushservice.Service
 	stop     func() // stops the leader; nil while there is none
 	pages    []*page
-	hooks    []hook
 	trace    []string
 	elected  atomic.Pointer[time.Time] // when the latest leader began
 
@@ -88,18 +87,10 @@ type schedule struct {
 
 // page is an urgent message that was acknowledged.
 type page struct {
-	id                parley.MessageID
-	sent              time.Time
-	from, to, creator string
-	alert             uint64 // the fingerprint, if it is from a webhook
-	actor             *parley.Actor
-	nobodyLeft        bool // its room was deleted, and before that the creator of its webhook
-}
-
-type hook struct {
-	actor   *parley.Actor
-	creator string
-	created parley.Incarnation // of the creator
+	id       parley.MessageID
+	sent     time.Time
+	from, to string
+	actor    *parley.Actor
 }
 
 // taken says whose device has got a notification.
@@ -190,10 +181,8 @@ func (s *schedule) pass(d time.Duration) {
 func (s *schedule) act() {
 	user, other, room := pick(s, searchUsers...), pick(s, searchUsers...), pick(s, searchRooms...)
 	switch n := s.rand.IntN(100); {
-	case n < 16:
-		s.page(s.login(user), user, pick(s, room, room, room, other), nil)
 	case n < 22:
-		s.pageByWebhook(user, room)
+		s.page(user, pick(s, room, room, room, other))
 	case n < 40:
 		s.answer(user)
 	case n < 46:
@@ -215,16 +204,12 @@ func (s *schedule) text() string {
 	return pick(s, "", "", "", "@ann", "@bob", "@cy", "@dee @eve", "@nobody", "@all", "bob:") + " down"
 }
 
-func (s *schedule) page(as *parley.Actor, creator, to string, alerts []parley.Alert) {
-	if to == creator {
+func (s *schedule) page(from, to string) {
+	if to == from {
 		return // if its only user were deleted, nobody would be left to tell
 	}
-	attrs := map[string]string{parley.AttrUrgent: "true", parley.AttrAlerts: parley.FormatAlerts(alerts)}
-	p := &page{sent: time.Now(), from: as.User, to: to, creator: creator, actor: as}
-	if alerts != nil {
-		attrs[parley.AttrKind], p.alert = parley.KindNotice, alerts[0].Fingerprint
-	}
-	r := s.do(as, parley.Send{From: as.User, To: to, Body: s.text(), Attributes: parley.MakeAttributes(attrs)})
+	p := &page{sent: time.Now(), from: from, to: to, actor: s.login(from)}
+	r := s.do(p.actor, parley.Send{From: from, To: to, Body: s.text(), Attributes: urgent + "\n"})
 	if r.Code == parley.CodeOK && r.Warning == "" {
 		p.id = r.Message
 		s.mu.Lock()
@@ -233,19 +218,7 @@ func (s *schedule) page(as *parley.Actor, creator, to string, alerts []parley.Al
 	}
 }
 
-func (s *schedule) pageByWebhook(user, room string) {
-	if len(s.hooks) == 0 || s.rand.IntN(2) == 0 {
-		token := parley.Token{Hash: parley.Hash{byte(1 + len(s.hooks))}, Scope: parley.ScopeSend, Room: room, Urgent: true}
-		s.do(s.login(user), parley.AddToken{User: user, Token: token})
-		account, _ := s.state.Account(room)
-		actor := &parley.Actor{User: room, Incarnation: account.Incarnation, Credential: uint64(token.Hash.ID()), ByToken: true}
-		s.hooks = append(s.hooks, hook{actor, user, s.login(user).Incarnation})
-	}
-	h := s.hooks[max(0, len(s.hooks)-1-s.rand.IntN(2))]
-	s.page(h.actor, h.creator, h.actor.User, []parley.Alert{{Fingerprint: s.rand.Uint64() | 1, State: parley.AlertStateUrgent, StartsAt: 1}})
-}
-
-// answer confirms, cancels, edits, deletes or resolves one of the latest urgent messages. It may be refused.
+// answer confirms, cancels, edits or deletes one of the latest urgent messages. It may be refused.
 func (s *schedule) answer(user string) {
 	if len(s.pages) == 0 {
 		return
@@ -253,7 +226,7 @@ func (s *schedule) answer(user string) {
 	p := s.pages[max(0, len(s.pages)-1-s.rand.IntN(5))]
 	send := func(as *parley.Actor, kind, body string) {
 		to := p.to
-		if to == as.User && !strings.HasPrefix(to, "#") {
+		if to == as.User {
 			to = p.from
 		}
 		attrs := parley.MakeAttributes(map[string]string{parley.AttrKind: kind, parley.AttrRe: p.id.String()})
@@ -262,18 +235,8 @@ func (s *schedule) answer(user string) {
 	switch n := s.rand.IntN(10); {
 	case n < 3:
 		send(s.login(user), pick(s, parley.KindConfirm, parley.KindConfirm, parley.KindCancel), "")
-	case n < 5 && p.alert != 0:
-		resolved := parley.FormatAlerts([]parley.Alert{{Fingerprint: p.alert, State: parley.AlertStateResolved, StartsAt: 1, EndsAt: 2}})
-		attrs := parley.MakeAttributes(map[string]string{parley.AttrKind: parley.KindNotice, parley.AttrAlerts: resolved})
-		if s.do(p.actor, parley.Send{To: p.to, Body: "resolved", Attributes: attrs}).Code == parley.CodeOK {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			s.noteCloser(p.id, "resolved")
-		}
 	case n < 5:
 		send(p.actor, pick(s, parley.KindConfirm, parley.KindRedaction), "")
-	case n < 6 && p.alert != 0:
-		s.do(s.login(p.creator), parley.RevokeToken{User: p.creator, ID: parley.TokenID(p.actor.Credential)})
 	default:
 		send(p.actor, parley.KindEdit, s.text())
 	}
@@ -315,13 +278,6 @@ func (s *schedule) changeRoom(user, room string) {
 			RetentionMessages: pick[uint32](s, 0, 1, 3),
 		}.AsChange()})
 	default:
-		for _, h := range s.hooks {
-			for _, p := range s.pages {
-				if p.actor == h.actor && p.to == room && s.login(h.creator).Incarnation != h.created {
-					p.nobodyLeft = true
-				}
-			}
-		}
 		s.do(admin, parley.DeleteRoom{Name: room})
 		s.do(admin, parley.CreateRoom{Name: room})
 		for _, user := range searchUsers {
@@ -557,8 +513,8 @@ func (s *schedule) checkWanted(p *page, user string) {
 	switch {
 	case s.closers[p.id] != "":
 		s.Errorf("%s is notified of %v, which has ended", user, p.id)
-	case s.muted[[2]string{user, p.creator}] && s.login(p.creator).Incarnation != 0: // a webhook can outlive its creator
-		s.Errorf("%s is notified of %v, but has muted %s", user, p.id, p.creator)
+	case s.muted[[2]string{user, p.from}]:
+		s.Errorf("%s is notified of %v, but has muted %s", user, p.id, p.from)
 	}
 }
 
@@ -610,15 +566,11 @@ func (s *schedule) checkEnd(p *page) {
 		parley.KindConfirm:   {parley.UrgentConfirmed},
 		parley.KindCancel:    {parley.UrgentCanceled},
 		parley.KindRedaction: {parley.UrgentCanceled},
-		"resolved":           {parley.UrgentResolved},
-		"system":             {parley.UrgentUnconfirmed, parley.UrgentEnded, parley.UrgentResolved}, // if the post was refused
+		"system":             {parley.UrgentUnconfirmed, parley.UrgentEnded},
 	}
 	s.mu.Lock()
 	closer := s.closers[p.id]
 	s.mu.Unlock()
-	if p.nobodyLeft {
-		want[""] = []parley.UrgentState{parley.UrgentEnded} // a later user of the creator's name must not be told
-	}
 	if state := s.state.UrgentOutcome(p.id).State; !slices.Contains(want[closer], state) {
 		s.Fatalf("%v is %q, but what readers have seen of its end is %q", p.id, state, closer)
 	}

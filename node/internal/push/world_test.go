@@ -175,6 +175,30 @@ func (w *world) send(from, to, text string, attributes ...string) parley.Message
 	return w.do(from, parley.Send{From: from, To: to, Body: text, Attributes: parley.Attributes(strings.Join(append(attributes, ""), "\n"))}).Message
 }
 
+// addWebhook creates a webhook for #Ops that may page. It returns the label, which is also the name of its actor.
+func (w *world) addWebhook(creator, label string) string {
+	token := parley.Token{Scope: parley.ScopeSend, Room: "#ops", Label: label, Urgent: true}
+	token.Issue(creator)
+	w.do(creator, parley.AddToken{User: creator, Token: token})
+	w.actors[label] = webhookActor(w.state, token)
+	return label
+}
+
+func webhookActor(state *fsm.FSM, token parley.Token) *parley.Actor {
+	room, _ := state.Account(token.Room)
+	return &parley.Actor{User: token.Room, Incarnation: room.Incarnation, Credential: uint64(token.Hash.ID()), ByToken: true}
+}
+
+// post posts alerts without a start, whose titles are also their keys. The first is the text of the message.
+func (w *world) post(webhook string, state parley.AlertState, titles ...string) {
+	w.Helper()
+	post := parley.Post{Message: parley.Send{To: "#ops", Body: titles[0], Attributes: "kind=notice\n"}}
+	for _, title := range titles {
+		post.Alerts = append(post.Alerts, parley.Alert{Fingerprint: parley.Fingerprint(title), State: state, Title: title})
+	}
+	w.do(webhook, post)
+}
+
 // pass advances the time, and returns the notifications that arrived meanwhile, without withdrawals.
 func (w *world) pass(seconds int) []pushservice.Notification {
 	time.Sleep(time.Duration(seconds) * time.Second)
