@@ -1,34 +1,16 @@
 package push
 
 import (
-	"context"
-	"errors"
-	"flag"
 	"fmt"
-	"log/slog"
-	"math/rand/v2"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/raft"
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
-	"github.com/parley-chat/parley/internal/pause"
-	"github.com/parley-chat/parley/test/lab/pushservice"
-)
-
-var (
-	schedules = flag.Int("schedules", 12, "`number` of random schedules in TestUrgentSearch")
-	firstSeed = flag.Uint64("seed", 1, "`seed` of the first schedule")
 )
 
 // TestUrgentSearch runs random schedules on the real state machine and Sender, in virtual time, and checks:
@@ -62,27 +44,15 @@ var (
 	searchRooms = []string{"#ops", "#db"}
 )
 
-// schedule is one random run. Only the goroutine of the test acts, and only while all others are blocked.
+// schedule is one random run of TestUrgentSearch.
 type schedule struct {
-	*testing.T
-	seed     uint64
-	rand     *rand.Rand
-	dir      string
-	state    *fsm.FSM // of the leader, which restarts
-	follower *fsm.FSM // applies the same entries, and never restarts
-	browsers *pushservice.Service
-	stop     func() // stops the leader; nil while there is none
-	pages    []*page
-	trace    []string
-	elected  atomic.Pointer[time.Time] // when the latest leader began
+	*simulation
+	pages []*page
 
-	mu         sync.Mutex                   // guards the fields below, and orders the log
-	statuses   map[string]int               // how the push service answers, by user; 0 is never
-	muted      map[[2]string]bool           // by the user and the muted person
-	accepted   map[parley.MessageID][]taken // what the push service has accepted
-	closers    map[parley.MessageID]string  // the kind of the first message that has ended an urgent one; "system" for a notice
-	crashAfter int                          // the leader crashes at its command with this number from now; 0: never
-	crashLate  bool                         // that command is committed, but the leader does not learn it
+	// mu guards these.
+	muted    map[[2]string]bool           // by the user and the muted person
+	accepted map[parley.MessageID][]taken // what the push service has accepted
+	closers  map[parley.MessageID]string  // the kind of the first message that has ended an urgent one; "system" for a notice
 }
 
 // page is an urgent message that was acknowledged.
@@ -101,51 +71,24 @@ type taken struct {
 
 func newSchedule(t *testing.T, seed uint64) *schedule {
 	s := &schedule{
-		T: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), dir: t.TempDir(), browsers: pushservice.New(t),
-		statuses: make(map[string]int), muted: make(map[[2]string]bool),
+		simulation: newSimulation(t, seed), muted: make(map[[2]string]bool),
 		accepted: make(map[parley.MessageID][]taken), closers: make(map[parley.MessageID]string),
 	}
-	s.state, s.follower = s.open(s.dir, nil), s.open(t.TempDir(), s.observe)
-	var b fsm.Batch
-	b.AddSetTicketKey("key")
-	s.apply(&b)
-	s.setPushHosts("push.test")
+	s.start(s, s.observe)
 	for _, room := range searchRooms {
 		s.do(admin, parley.CreateRoom{Name: room})
 	}
-	s.lead()
-	synctest.Wait()
 	for _, user := range searchUsers {
 		s.register(user)
 	}
 	return s
 }
 
-var admin = &parley.Actor{Root: true}
-
-func (s *schedule) open(dir string, onEvents func([]fsm.Event)) *fsm.FSM {
-	state, err := fsm.Open(fsm.Config{Dir: dir, OnEvents: onEvents, CheckpointEvery: 24 * time.Hour})
-	if err != nil {
-		s.Fatal(err)
-	}
-	return state
-}
-
-func (s *schedule) close() {
-	s.crash()
-	if err := errors.Join(s.state.Close(), s.follower.Close()); err != nil {
-		s.Error(err)
-	}
-	if s.Failed() {
-		s.Logf("seed %d:\n%s", s.seed, strings.Join(s.trace, "\n"))
-	}
-}
-
 func (s *schedule) run() {
 	for range 120 {
 		s.act()
 		pauses := []time.Duration{0, 0, 0, 5 * time.Millisecond, 700 * time.Millisecond, 4 * time.Second, time.Minute}
-		s.pass(pick(s, pauses...))
+		s.pass(pick(s.rand, pauses...))
 		if s.rand.IntN(25) == 0 {
 			s.calmDown()
 		}
@@ -157,12 +100,6 @@ func (s *schedule) run() {
 	}
 	s.crash()
 	s.checkSameState()
-}
-
-func pick[T any](s *schedule, from ...T) T { return from[s.rand.IntN(len(from))] }
-
-func (s *schedule) note(format string, args ...any) {
-	s.trace = append(s.trace, time.Now().Format("15:04:05.000 ")+fmt.Sprintf(format, args...))
 }
 
 // pass advances the time, and checks the reports.
@@ -179,10 +116,10 @@ func (s *schedule) pass(d time.Duration) {
 // The actions.
 
 func (s *schedule) act() {
-	user, other, room := pick(s, searchUsers...), pick(s, searchUsers...), pick(s, searchRooms...)
+	user, other, room := pick(s.rand, searchUsers...), pick(s.rand, searchUsers...), pick(s.rand, searchRooms...)
 	switch n := s.rand.IntN(100); {
 	case n < 22:
-		s.page(user, pick(s, room, room, room, other))
+		s.page(user, pick(s.rand, room, room, room, other))
 	case n < 40:
 		s.answer(user)
 	case n < 46:
@@ -194,14 +131,14 @@ func (s *schedule) act() {
 	case n < 76:
 		s.changeRoom(user, room)
 	case n < 86:
-		s.note("the push service answers %s with %d", user, s.setStatus(user, pick(s, 200, 200, 403, 404, 503, 0)))
+		s.note("the push service answers %s with %d", user, s.setStatus(user, pick(s.rand, 200, 200, 403, 404, 503, 0)))
 	default:
 		s.injectFault()
 	}
 }
 
 func (s *schedule) text() string {
-	return pick(s, "", "", "", "@ann", "@bob", "@cy", "@dee @eve", "@nobody", "@all", "bob:") + " down"
+	return pick(s.rand, "", "", "", "@ann", "@bob", "@cy", "@dee @eve", "@nobody", "@all", "bob:") + " down"
 }
 
 func (s *schedule) page(from, to string) {
@@ -234,9 +171,9 @@ func (s *schedule) answer(user string) {
 	}
 	switch n := s.rand.IntN(10); {
 	case n < 3:
-		send(s.login(user), pick(s, parley.KindConfirm, parley.KindConfirm, parley.KindCancel), "")
+		send(s.login(user), pick(s.rand, parley.KindConfirm, parley.KindConfirm, parley.KindCancel), "")
 	case n < 5:
-		send(p.actor, pick(s, parley.KindConfirm, parley.KindRedaction), "")
+		send(p.actor, pick(s.rand, parley.KindConfirm, parley.KindRedaction), "")
 	default:
 		send(p.actor, parley.KindEdit, s.text())
 	}
@@ -249,7 +186,7 @@ func (s *schedule) changeUser(user, other, room string) {
 	case n < 5:
 		s.do(s.login(user), parley.SetProfile{User: user, Item: parley.ItemDevice + "phone"})
 	case n < 11:
-		muted, value := pick(s, other, room), pick(s, "yes", "")
+		muted, value := pick(s.rand, other, room), pick(s.rand, "yes", "")
 		if s.do(s.login(user), parley.SetProfile{User: user, Item: parley.ItemMuted + muted, Value: value}).Code == parley.CodeOK {
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -258,7 +195,7 @@ func (s *schedule) changeUser(user, other, room string) {
 	case n < 15:
 		s.do(admin, parley.SetDisabled{User: user, Disabled: n == 11})
 	default:
-		s.do(pick(s, admin, s.login(user)), parley.DeleteUser{Name: user})
+		s.do(pick(s.rand, admin, s.login(user)), parley.DeleteUser{Name: user})
 		s.register(user)
 	}
 }
@@ -266,16 +203,16 @@ func (s *schedule) changeUser(user, other, room string) {
 func (s *schedule) changeRoom(user, room string) {
 	switch n := s.rand.IntN(20); {
 	case n < 6:
-		s.do(admin, parley.SetRole{Room: room, User: user, Role: pick(s, parley.RoomBanned, parley.RoomNobody, parley.RoomNobody)})
-		s.do(admin, parley.SetRole{Room: room, User: user, Role: pick(s, parley.RoomInvited, parley.RoomInvited, parley.RoomBanned)})
+		s.do(admin, parley.SetRole{Room: room, User: user, Role: pick(s.rand, parley.RoomBanned, parley.RoomNobody, parley.RoomNobody)})
+		s.do(admin, parley.SetRole{Room: room, User: user, Role: pick(s.rand, parley.RoomInvited, parley.RoomInvited, parley.RoomBanned)})
 	case n < 12:
 		s.do(s.login(user), parley.SetRole{Room: room, By: user, Role: parley.RoomMember})
 	case n < 19:
 		s.do(admin, parley.SetRoom{Name: room, Change: parley.RoomSettings{
-			OnCall:            pick(s, "", user),
-			EscalateAfter:     pick[uint32](s, 0, 30),
+			OnCall:            pick(s.rand, "", user),
+			EscalateAfter:     pick[uint32](s.rand, 0, 30),
 			NoEscalation:      s.rand.IntN(5) == 0,
-			RetentionMessages: pick[uint32](s, 0, 1, 3),
+			RetentionMessages: pick[uint32](s.rand, 0, 1, 3),
 		}.AsChange()})
 	default:
 		s.do(admin, parley.DeleteRoom{Name: room})
@@ -289,10 +226,7 @@ func (s *schedule) changeRoom(user, room string) {
 func (s *schedule) injectFault() {
 	switch n := s.rand.IntN(14); {
 	case n < 5:
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.crashAfter, s.crashLate = 1+s.rand.IntN(4), s.rand.IntN(2) == 0
-		s.note("the leader will crash at its command %d, committed: %v", s.crashAfter, s.crashLate)
+		s.crashSoon()
 	case n < 7:
 		s.note("no leader")
 		s.crash()
@@ -301,15 +235,9 @@ func (s *schedule) injectFault() {
 		s.crash()
 		s.lead()
 	case n < 11:
-		s.note("a restart from the checkpoint")
-		s.crash()
-		if err := s.state.Close(); err != nil {
-			s.Fatal(err)
-		}
-		s.state = s.open(s.dir, nil)
-		s.lead()
+		s.restart()
 	case n < 13:
-		s.setPushHosts(pick[parley.PushHosts](s, "push.test", "push.test", ""))
+		s.setPushHosts(pick[parley.PushHosts](s.rand, "push.test", "push.test", ""))
 	default:
 		s.setDiskFull(s.rand.IntN(2) == 0)
 	}
@@ -365,90 +293,6 @@ func (s *schedule) addDevice(user string) {
 	s.do(as, device)
 }
 
-func (s *schedule) setStatus(user string, status int) int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.statuses[user] = status
-	return status
-}
-
-func (s *schedule) setPushHosts(hosts parley.PushHosts) {
-	s.do(admin, parley.SetPolicy{Change: parley.Policy{PushHosts: hosts}.AsChange()})
-}
-
-func (s *schedule) setDiskFull(full bool) {
-	s.note("disk full: %v", full)
-	var b fsm.Batch
-	b.AddSetLimits(fsm.Limits{DiskFull: full})
-	s.apply(&b)
-}
-
-// The cluster.
-
-func (s *schedule) login(user string) *parley.Actor {
-	a, _ := s.state.Account(user)
-	return &parley.Actor{User: user, Incarnation: a.Incarnation, Credential: a.Changed}
-}
-
-// do runs a command, which may be refused.
-func (s *schedule) do(as *parley.Actor, c parley.Command) parley.Result {
-	synctest.Wait()
-	var b fsm.Batch
-	r, answered := b.Add(parley.Request{As: as, Command: c})
-	if !answered {
-		r = s.apply(&b)
-	}
-	s.note("%.200s: %v %v", strings.ReplaceAll(fmt.Sprintf("%T%+v", c, c), "\n", " "), r.Code, r.Message)
-	return r
-}
-
-func (s *schedule) apply(b *fsm.Batch) parley.Result {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	entry := &raft.Log{Index: s.state.Applied() + 1, Term: 1, Data: b.Encode(time.Now())}
-	s.follower.Apply(entry)
-	return s.state.Apply(entry).(fsm.Results).At(0)
-}
-
-// lead starts a leader. When one crashes at a command, the next takes over a second later.
-func (s *schedule) lead() {
-	ctx, cancel := context.WithCancel(s.Context())
-	var running sync.WaitGroup
-	running.Go(func() {
-		for ctx.Err() == nil {
-			s.elected.Store(new(time.Now()))
-			cfg := Config{State: s.state, Now: time.Now, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), transport: s}
-			cfg.Peers = noPeers
-			_ = New(cfg).Run(ctx, s.store)
-			pause.For(ctx, time.Second)
-		}
-	})
-	s.stop = func() { cancel(); running.Wait() }
-}
-
-func (s *schedule) crash() {
-	if s.stop != nil {
-		s.stop()
-		s.stop = nil
-	}
-}
-
-func (s *schedule) store(p fsm.NotificationProgress) error {
-	s.mu.Lock()
-	crashes, late := s.crashAfter == 1, s.crashLate
-	s.crashAfter = max(0, s.crashAfter-1)
-	s.mu.Unlock()
-	if !crashes || late {
-		var b fsm.Batch
-		b.AddProgress(p)
-		s.apply(&b)
-	}
-	if crashes {
-		return errors.New("leadership lost")
-	}
-	return nil
-}
-
 // RoundTrip is the push service.
 func (s *schedule) RoundTrip(r *http.Request) (*http.Response, error) {
 	var to taken
@@ -465,13 +309,7 @@ func (s *schedule) RoundTrip(r *http.Request) (*http.Response, error) {
 		s.accepted[id] = append(s.accepted[id], to)
 	}
 	s.mu.Unlock()
-	if status == 0 {
-		<-r.Context().Done()
-		return nil, r.Context().Err()
-	}
-	resp := httptest.NewRecorder()
-	resp.WriteHeader(status)
-	return resp.Result(), nil
+	return respond(r, status)
 }
 
 // observe sees each new message as readers do. mu is held.
@@ -573,19 +411,5 @@ func (s *schedule) checkEnd(p *page) {
 	s.mu.Unlock()
 	if state := s.state.UrgentOutcome(p.id).State; !slices.Contains(want[closer], state) {
 		s.Fatalf("%v is %q, but what readers have seen of its end is %q", p.id, state, closer)
-	}
-}
-
-func (s *schedule) checkSameState() {
-	var digests [2]string
-	for i, state := range []*fsm.FSM{s.state, s.follower} {
-		_, digest, err := state.Digest()
-		if err != nil {
-			s.Fatal(err)
-		}
-		digests[i] = digest
-	}
-	if digests[0] != digests[1] {
-		s.Fatal("the node that has restarted has another state")
 	}
 }
