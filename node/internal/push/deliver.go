@@ -81,6 +81,10 @@ const lastTurn = math.MaxInt64
 // isFirstUrgent reports whether the attempt is for an urgent message or an alert that the device has not got yet.
 func (a *attempt) isFirstUrgent() bool { return a.id.reminder > 0 && a.turn == 0 }
 
+// yieldsToPages reports whether the attempt goes after all that page, even their retries. A failing device gets one
+// request at a time, so each ordinary notification or withdrawal could otherwise hold up a page until it times out.
+func (a *attempt) yieldsToPages() bool { return a.failing && a.id.reminder == 0 }
+
 // backoff returns how long to wait after the attempt has failed. After a 429 the whole service pauses,
 // so a new urgent message does not wait longer, or reminders would take its place.
 func (a *attempt) backoff() time.Duration {
@@ -239,7 +243,12 @@ func (t *term) dueAttempts() (due []*attempt) {
 		}
 	}
 	slices.SortStableFunc(due, func(a, b *attempt) int {
-		return cmp.Or(a.precedence.compare(b.precedence), falseFirst(a.record.isRetry(), b.record.isRetry()), a.rank-b.rank)
+		return cmp.Or(
+			falseFirst(a.yieldsToPages(), b.yieldsToPages()),
+			a.precedence.compare(b.precedence),
+			falseFirst(a.record.isRetry(), b.record.isRetry()),
+			a.rank-b.rank,
+		)
 	})
 	return due
 }
