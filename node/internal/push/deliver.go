@@ -85,6 +85,13 @@ func (a *attempt) isFirstUrgent() bool { return a.id.reminder > 0 && a.turn == 0
 // request at a time, so each ordinary notification or withdrawal could otherwise hold up a page until it times out.
 func (a *attempt) yieldsToPages() bool { return a.failing && a.id.reminder == 0 }
 
+// hasExpired reports whether the attempt's delivery has been tried for long enough. That of a stream never has,
+// because the next reminder could be minutes away.
+func (a *attempt) hasExpired() bool {
+	isStream := a.alerts && !a.receipt
+	return !isStream && a.record.age.Elapsed() >= retryFor
+}
+
 // backoff returns how long to wait after the attempt has failed. After a 429 the whole service pauses,
 // so a new urgent message does not wait longer, or reminders would take its place.
 func (a *attempt) backoff() time.Duration {
@@ -160,7 +167,7 @@ func (t *term) dropIfStale(a *attempt) {
 		t.remove(a.key)
 		return
 	}
-	if a.record.age.Elapsed() < retryFor {
+	if !a.hasExpired() {
 		return
 	}
 	t.remove(a.key)
@@ -411,7 +418,7 @@ func (t *term) collectResults() (devices []fsm.DeviceReport) {
 				t.addReceipt(a)
 			}
 			t.noteReached(a)
-		case a.outcome == failed && n.age.Elapsed() >= retryFor:
+		case a.outcome == failed && a.hasExpired():
 			a.outcome = lost
 			t.warn("cannot deliver a notification, giving up", "user", a.user, "service", a.service, "after", retryFor)
 		}
