@@ -188,6 +188,7 @@ func (st *state) settleSeries(s *series, pos uint64) {
 		return at <= st.alerts.clock.Time
 	}
 	now := st.alertTime()
+	isPaused := !isDue(s.PausedUntil) // even if no outage waits, so that the next one finds the pause over
 	for _, a := range s.Outages {
 		if a.isConfirmed() && isDue(a.Confirmation.LapsesAt) && a.Confirmation.Disputed && a.Firing {
 			a.Confirmation = confirmation{}
@@ -195,7 +196,7 @@ func (st *state) settleSeries(s *series, pos uint64) {
 		switch {
 		case !a.needsSomebody():
 			a.stopPaging(pos)
-		case !a.Paging && isDue(s.PausedUntil):
+		case !a.Paging && !isPaused:
 			a.Paging, a.BeganAt = true, now
 			a.Began, a.Escalated = pos, 0
 			s.table.paging[a] = true
