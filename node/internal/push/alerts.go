@@ -268,6 +268,7 @@ func (t *term) prepareStream(k key, n *record) *attempt {
 // finishStream handles the end of an attempt for alerts.
 func (t *term) finishStream(a *attempt) {
 	if a.outcome == sent {
+		t.served[a.creator] = t.now
 		t.put(a.streamKey(), t.restart(&record{SentAt: t.alertClock.Elapsed(), Counted: a.answer.Counted, Button: a.button}))
 	}
 	if a.outcome == sent && a.isFirstUrgent() {

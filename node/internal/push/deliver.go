@@ -364,9 +364,6 @@ func (t *term) start(ctx context.Context, a *attempt, delay time.Duration) {
 	if a.resting {
 		t.riskedLogin[a.user] = stopwatch.Start()
 	}
-	if a.creator != "" {
-		t.served[a.creator] = t.now
-	}
 	t.running.Go(func() {
 		a.outcome = failed
 		if pause.For(ctx, delay) {

@@ -123,7 +123,7 @@ type term struct {
 	graceOver   parley.MessageID               // the grace period of all messages up to this one has passed
 
 	tables         map[parley.MessageID]*pagingTable // the webhooks whose alerts page
-	served         map[string]time.Time              // by the creator of a webhook: when an attempt for its alerts has last started
+	served         map[string]time.Time              // by the creator of a webhook: when a notification of its alerts was last sent
 	headStarts     map[key]fair.TokenBucket          // by the key of a delivery; see headStartRate
 	alertClock     stopwatch.Stopwatch               // its elapsed time is the true reading of the fsm.AlertClock
 	alertClockRuns bool
