@@ -278,6 +278,7 @@ func (t *term) finishStream(a *attempt) {
 	}
 	if table := t.tables[a.message]; table != nil && a.outcome != failed {
 		table.examineAt = min(table.examineAt, t.alertTime+stepInterval/2)
+		delete(table.tried, a.deviceKey()) // streams last long, so a later failure gets an attempt of its own
 	}
 }
 
