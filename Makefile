@@ -119,6 +119,10 @@ model-files: ## search 20,000 random schedules for one that loses a file; SEED=n
 model-urgent: ## search 2,000 random schedules for an urgent message that ends in silence, or whose report lies; SEED=n is the first seed
 	cd node/internal/push && $(GO) test -run '^TestUrgentSearch$$' -count=1 -v -timeout 60m -schedules 2000 -seed $(SEED)
 
+.PHONY: model-alerts
+model-alerts: ## search 5,000 random schedules for an outage that pages nobody, or the wrong people; SEED=n is the first seed
+	cd node/internal/push && $(GO) test -run '^TestAlertSearch$$' -count=1 -v -timeout 60m -schedules 5000 -seed $(SEED)
+
 # ROW is an alias of SCENARIO.
 .PHONY: matrix
 matrix: ## each scenario of the fault matrix once; SCENARIO=names or patterns, with commas (SCENARIO=list lists them), RUNS=n, SEED=n, LONG=1, KEEP=directory, ATTACK=name

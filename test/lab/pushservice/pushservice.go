@@ -51,8 +51,8 @@ type Notification struct {
 	Device string
 	Time   time.Time
 
-	Tag, Title, Body, Conversation string
-	Urgent, Renotify, Silent       bool
+	Tag, Title, Body, Conversation, Selection string
+	Urgent, Renotify, Silent                  bool
 }
 
 // New returns a service without devices.
