@@ -202,7 +202,8 @@ func readTheftTable(t *testing.T) (steps []string, rows map[string][]string) {
 	table, _, _ = strings.Cut(table, "\n\n")
 	rows = make(map[string][]string)
 	for i, line := range strings.Split(table, "\n") {
-		switch cells := strings.Split(strings.Trim(line, "| "), " | "); {
+		cells := strings.Split(strings.Trim(line, "| "), " | ")
+		switch {
 		case i == 0:
 			steps = cells
 		case i > 1:
