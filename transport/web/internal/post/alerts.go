@@ -125,17 +125,25 @@ func appendNewest(alerts []alertEntry, a alertEntry) []alertEntry {
 }
 
 // keepNewest sorts alerts by their start, newest first, and returns at most parley.MaxAlerts of them.
+// If one outage is listed twice, the entry that pages comes first, because that is the one which counts.
 func keepNewest(alerts []alertEntry) []alertEntry {
 	slices.SortFunc(alerts, func(a, b alertEntry) int {
-		return cmp.Or(cmp.Compare(b.StartsAt, a.StartsAt), cmp.Compare(a.Fingerprint, b.Fingerprint))
+		return cmp.Or(cmp.Compare(b.StartsAt, a.StartsAt), cmp.Compare(a.Fingerprint, b.Fingerprint), cmp.Compare(b.State, a.State))
 	})
 	return alerts[:min(len(alerts), parley.MaxAlerts)]
 }
 
 // fingerprint returns a hash of an alert's fingerprint, which can be any text. If the sender gives
-// none, the labels identify the alert, as they do in Alertmanager.
+// none, the labels identify the alert in any order, as they do in Alertmanager.
 func fingerprint(alert gjson.Result) uint64 {
-	return parley.Fingerprint(cmp.Or(text(alert.Get("fingerprint")), alert.Get("labels").Raw))
+	if key := text(alert.Get("fingerprint")); key != "" {
+		return parley.Fingerprint(key)
+	}
+	var sum uint64
+	for name, value := range alert.Get("labels").ForEach {
+		sum += parley.Fingerprint(name.Str + "\x00" + value.String())
+	}
+	return max(sum, 1)
 }
 
 // alertTime converts a time for parley.Alert. Alertmanager writes the year 1 for "none", which gives 0.

@@ -35,6 +35,8 @@ func TestARecoveryResolvesOnlyItsOwnKey(t *testing.T) {
 		{`event_action=%s&dedup_key=%d&payload[summary]=disk`, "trigger", "resolve", "disk"},
 		{`event_action=%s&dedup_key=%d&payload={"summary":"disk"}`, "trigger", "resolve", "disk"},
 		{heartbeat, "0", "1", "shop is down"},
+		{heartbeat, `"0"`, `"1"`, "shop is down"},
+		{`{"alerts":[{%s,"job":%d}}]}`, `"status":"firing","labels":{"a":1,"b":2`, `"status":"resolved","labels":{"b": 2, "a": 1`, "a=1"},
 		{"--b\r\nContent-Disposition: form-data; name=data\r\n\r\n" + heartbeat + "\r\n--b--\r\n", "0", "1", "shop is down"},
 		{`{"alerts":[{"status":%q,"labels":{"alertname":"DiskFull","instance":"db-%d"}}]}`, "firing", "resolved", "DiskFull on db-1"},
 		{`{"alerts":[{"status":%q,"labels":{"alertname":"Stuck","queue":%d}}]}`, "firing", "resolved", "Stuck · queue=1"},
@@ -78,6 +80,8 @@ func TestWithoutAKeyOnlyTheOutagePages(t *testing.T) {
 		// One good sign does not hide an outage.
 		{`{"text":"shop","status":"ok","color":%q}`, "danger", "#439FE0"},
 		{`{"text":"shop","color":"good","status":%q}`, "down", ""},
+		{`{"text":"shop","color":"good","status":%q}`, "error", ""},
+		{`{"text":"shop","status":"up","state":%q}`, "CRITICAL", "OK"},
 		{`{"text":"shop","disk":{"status":"ok"},"status":%q}`, "", "ok"},
 		{`[shop] [%s] the page says [✅ Up]`, "🔴 Down", "✅ Up"},
 		{`{"alerts":["disk"],"status":%q}`, "firing", "resolved"},
@@ -133,5 +137,48 @@ func TestEachAlertOfAGroupHasItsOwnMentions(t *testing.T) {
 	slices.Sort(got)
 	if want := []string{"@ann @cy", "@ben @cy", "@cy"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestAnOutageInAnUnusualPostPages(t *testing.T) {
+	for _, body := range []string{
+		`{"event_action":"trigger","dedup_key":" "}`,
+		`{"event_action":"trigger","dedup_key":"db","message":"\n"}`,
+		`{"heartbeat":{"status":0},"monitor":{"id":1},"msg":" "}`,
+		`{"heartbeat":{"status":503},"monitor":{"id":1}}`,
+		`{"groupKey":"g","status":"firing","alerts":[]}`,
+		`{"alerts":[{"status":"resolved","fingerprint":"a"},{"status":"firing","fingerprint":"a"}]}`,
+	} {
+		// The gateway refuses a post without a text, and the cluster takes the first alert of each fingerprint.
+		if p := parseUrgent(t, body); p.Text == "" || !p.Urgent() || p.Alerts[0].State != parley.AlertStateUrgent {
+			t.Errorf("%s: %+v", body, p)
+		}
+	}
+}
+
+func TestCredentialsOfMonitorsAreNotShown(t *testing.T) {
+	for _, body := range []string{
+		`{"event_type":"trigger","service_key":"hunter2","description":"shop"}`,
+		`{"event_action":"trigger","integrationKey":"hunter2","summary":"shop"}`,
+		`{"heartbeat":{"status":0},"monitor":{"id":1,"url":"https://ann:hunter2@shop.example/health?key=hunter2"}}`,
+		`{"heartbeat":null,"monitor":{"name":"shop","databaseConnectionString":"postgres://ann:hunter2@db"}}`,
+	} {
+		if text := parseUrgent(t, body).Text; strings.Contains(text, "hunter2") || !strings.Contains(text, "shop") {
+			t.Errorf("%s: %q", body, text)
+		}
+	}
+}
+
+func TestAHugeKeyIsAnsweredWithAShortOneThatWorksToo(t *testing.T) {
+	huge := strings.Repeat("<", 100_000)
+	trigger := parseUrgent(t, "event_action=trigger&dedup_key="+huge)
+	if n := len(trigger.Event.Key); n > 255 {
+		t.Errorf("the key for the answer has %d bytes", n)
+	}
+	for key, want := range map[string]bool{huge: true, trigger.Event.Key: true, huge + "2": false} {
+		resolve := parseUrgent(t, "event_action=resolve&dedup_key="+key)
+		if got := resolve.Alerts[0].Fingerprint == trigger.Alerts[0].Fingerprint; got != want {
+			t.Errorf("a key of %d bytes resolves it: got %t, want %t", len(key), got, want)
+		}
 	}
 }

@@ -30,7 +30,8 @@ var (
 		markdown=true markdown=false`)
 	// secretSuffixes end the names of fields that hold credentials.
 	secretSuffixes = strings.Fields(`token password passwd _pass secret authorization cookie
-		apikey api_key accesskey access_key secretkey secret_key privatekey private_key routingkey routing_key device_key`)
+		apikey api_key accesskey access_key secretkey secret_key privatekey private_key routingkey routing_key device_key
+		servicekey service_key integrationkey integration_key connectionstring connection_string`)
 )
 
 const (

@@ -41,14 +41,16 @@ var (
 	// Home Assistant. Any other nested status may belong to a healthy part of something that has failed.
 	statusFields = []string{"state", "status", "State", "Status", "severity", "X-S4-Status", "event.status", "event_data.status"}
 	goodStatuses = set("ok up resolved resolve cleared")
-	badStatuses  = set("down firing alerting trigger triggered failed")
+	badStatuses  = set("down firing alerting trigger triggered failed failure problem alarm")
+	// badLevels are signs of a failure except as a severity, which a recovery often repeats.
+	badLevels = set("critical error")
 )
 
 // alertOfStatus returns the value for parley.AttrAlert that the status of a post stands for, or "".
 func alertOfStatus(m gjson.Result) (alert string) {
 	for _, path := range statusFields {
 		switch status := lower(m.Get(path)); {
-		case badStatuses[status]:
+		case badStatuses[status], badLevels[status] && path != "severity":
 			return parley.AlertFiring
 		case goodStatuses[status]:
 			alert = parley.AlertResolved

@@ -2,6 +2,7 @@ package post
 
 import (
 	"cmp"
+	"net/url"
 
 	"github.com/tidwall/gjson"
 
@@ -10,10 +11,12 @@ import (
 
 // This file reads what Uptime Kuma sends for a notification of the type Webhook.
 
-// The values of heartbeat.status. The others, for "pending" and "maintenance", change no alert.
+// The values of heartbeat.status. Only the first two change an alert.
 const (
-	heartbeatDown = "0"
-	heartbeatUp   = "1"
+	heartbeatDown        = "0"
+	heartbeatUp          = "1"
+	heartbeatPending     = "2"
+	heartbeatMaintenance = "3"
 )
 
 // unwrapHeartbeat returns the JSON that Uptime Kuma has put into a form, or else m.
@@ -26,27 +29,39 @@ func unwrapHeartbeat(m gjson.Result) gjson.Result {
 
 // isHeartbeat reports whether a post has the state of a monitor. A test, or a warning about a certificate, does not.
 func isHeartbeat(m gjson.Result) bool {
-	return m.Get("heartbeat.status").Type == gjson.Number && monitorID(m) != ""
+	switch text(m.Get("heartbeat.status")) {
+	case heartbeatDown, heartbeatUp, heartbeatPending, heartbeatMaintenance:
+		return monitorID(m) != ""
+	}
+	return false
 }
 
 func monitorID(m gjson.Result) string { return firstText(m, "monitor.id", "heartbeat.monitorID") }
 
+// monitorURL returns the URL that a monitor checks, or "". It leaves out the parts that often hold credentials.
+func monitorURL(m gjson.Result) string {
+	u, err := url.Parse(text(m.Get("monitor.url")))
+	if err != nil || u.Host == "" { // a monitor that needs no URL has "https://"
+		return ""
+	}
+	u.User, u.RawQuery = nil, ""
+	return u.String()
+}
+
 // readHeartbeat writes the state of a monitor, and sets its alert. It leaves out the monitor's dozens of
 // settings, which can include credentials.
 func (p *Post) readHeartbeat(w *writer, m gjson.Result, o Options) {
-	name := text(m.Get("monitor.name"))
-	message := cmp.Or(firstText(m, "msg", "message", "title"), row(name, text(m.Get("heartbeat.msg"))), "Monitor "+monitorID(m))
+	name := firstText(m, "monitor.name")
+	message := cmp.Or(firstText(m, "msg", "message", "title"), row(name, firstText(m, "heartbeat.msg")), "Monitor "+monitorID(m))
 	w.line(escape(message))
 	w.line(escape(firstText(m, "monitor.description", "description")))
-	if url := text(m.Get("monitor.url")); url != "https://" { // the value for a monitor that needs no URL
-		w.line(escape(url))
-	}
+	w.line(escape(monitorURL(m)))
 
 	alert := parley.Alert{Fingerprint: parley.Fingerprint("monitor\x00" + monitorID(m))}
 	if name != "" {
 		alert.Title = o.title(name + " is down")
 	}
-	switch m.Get("heartbeat.status").Raw {
+	switch text(m.Get("heartbeat.status")) {
 	case heartbeatDown:
 		p.Alert, alert.State = parley.AlertFiring, firingState(o.Paging.pages())
 	case heartbeatUp:

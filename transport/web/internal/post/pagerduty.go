@@ -3,7 +3,9 @@ package post
 import (
 	"cmp"
 	"crypto/rand"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/tidwall/gjson"
@@ -16,7 +18,7 @@ import (
 // Event is what only a post in PagerDuty's format has. It is zero for other posts.
 type Event struct {
 	Action Action
-	Key    string // the sender's dedup_key, or a random one
+	Key    string // the sender's dedup_key, its hash if it is too long, or a random one
 }
 
 // Action is the event_action of an [Event].
@@ -40,8 +42,8 @@ func actionOf(m gjson.Result) Action { return eventActions[lower(m.Get("event_ac
 
 // readEvent writes an event, and sets its alert. It writes nothing if the message should keep its text.
 func (p *Post) readEvent(w *writer, m gjson.Result, o Options) error {
-	key := text(m.Get("dedup_key"))
-	p.Event = Event{Action: actionOf(m), Key: cmp.Or(key, rand.Text())}
+	key := firstText(m, "dedup_key")
+	p.Event = Event{Action: actionOf(m), Key: cmp.Or(shortenKey(key), rand.Text())}
 	// A form has no nested fields, so there are several ways to name this one.
 	summary := strings.TrimSpace(firstText(m, "payload.summary", "summary", `payload\.summary`, `payload\[summary\]`))
 	alert := parley.Alert{Fingerprint: parley.Fingerprint("dedup_key\x00" + p.Event.Key)}
@@ -49,7 +51,7 @@ func (p *Post) readEvent(w *writer, m gjson.Result, o Options) error {
 	case Acknowledge:
 		return nil
 	case Trigger:
-		summary = cmp.Or(summary, firstText(m, "title", "text", "message"), p.Event.Key)
+		summary = cmp.Or(summary, firstText(m, "title", "text", "message"), key, p.Event.Key)
 		p.Alert, alert.State = parley.AlertFiring, firingState(o.Paging.pages())
 	case Resolve:
 		if key == "" {
@@ -63,6 +65,17 @@ func (p *Post) readEvent(w *writer, m gjson.Result, o Options) error {
 		w.event(m, summary)
 	}
 	return nil
+}
+
+// maxKey is the size in bytes of the longest dedup_key that an answer repeats. JSON can make it six times as large.
+const maxKey = 1024
+
+// shortenKey replaces a key that is too long by its hash, so that either of them resolves the alert.
+func shortenKey(key string) string {
+	if len(key) <= maxKey {
+		return key
+	}
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(key)))
 }
 
 // eventFields are the fields of an event that are not shown with their names.

@@ -122,6 +122,8 @@ func Parse(body []byte, o Options) (Post, error) {
 	case isGroup(m):
 		p.readGroup(&w, m, o)
 		p.LikeSlack = false
+		// A group that fires must page even if it lists no alerts.
+		keyless = len(p.Alerts) == 0 && p.Alert == parley.AlertFiring && o.Paging.pagesForSeverity(text(m.Get("commonLabels.severity")))
 	case o.Webhook && actionOf(m) != "":
 		before := w.Len()
 		if err := p.readEvent(&w, m, o); err != nil || w.Len() == before {

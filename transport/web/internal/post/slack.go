@@ -285,10 +285,10 @@ func text(v gjson.Result) string {
 	return v.String()
 }
 
-// firstText returns the first text that v has at one of these paths, or "".
+// firstText returns the first text at one of these paths that is not blank, or "".
 func firstText(v gjson.Result, paths ...string) string {
 	for _, path := range paths {
-		if s := text(v.Get(path)); s != "" {
+		if s := text(v.Get(path)); strings.TrimSpace(s) != "" {
 			return s
 		}
 	}
