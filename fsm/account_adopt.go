@@ -39,7 +39,7 @@ func (c *adoptWebhookCmd) apply(st *state, from origin) reply {
 // moveCreatorsCopy moves a webhook from its creator's list of tokens to that of a user, if it fits there.
 func (st *state) moveCreatorsCopy(webhook token, user string) reply {
 	l, _ := st.copyLogin(user)
-	l.tokens = slices.DeleteFunc(slices.Clone(l.tokens), func(t token) bool { return expired(t.expires, st.now) })
+	l.tokens = slices.DeleteFunc(slices.Clone(l.tokens), st.isDisposable)
 	if l.token(webhook.hash.ID()) != nil { // clients choose IDs, so the creator may have copied this one
 		return refusedTokenIDTaken
 	}

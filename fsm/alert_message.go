@@ -107,7 +107,9 @@ func (st *state) redactAlerts(id parley.MessageID) {
 	if m == nil {
 		return
 	}
-	alerts := slices.Collect(maps.Keys(m.listed))
+	// A later outage has taken its title from a message of its own.
+	isLaterOutage := func(a *alert) bool { return uint64(id) < a.Renewed && a.hasMessage() }
+	alerts := slices.DeleteFunc(slices.Collect(maps.Keys(m.listed)), isLaterOutage)
 	for s := range m.shown {
 		alerts = append(alerts, s.Outages...)
 	}

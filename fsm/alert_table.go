@@ -206,6 +206,16 @@ func (st *state) dropTable(t *alertTable) {
 	}
 }
 
+// hasUrgentOutage reports whether any alert of a table fires, and is allowed to page.
+func (t *alertTable) hasUrgentOutage() bool {
+	for _, s := range t.series {
+		if slices.ContainsFunc(s.Outages, func(a *alert) bool { return a.Firing && a.mayPage() }) {
+			return true
+		}
+	}
+	return false
+}
+
 func (st *state) countSeriesIn(room string) (n int) {
 	for _, t := range st.alerts.byRoom[room] {
 		n += len(t.series)

@@ -456,6 +456,17 @@ func TestNoEverydayActionSilencesAnAlertUnnoticed(t *testing.T) {
 			[]string{post + "down", "pass 1h", "by bob urgenttoken bob b 1 _ #ops"},
 			"list ann #ops", "down: paging",
 		},
+		"its expired webhook is replaced while it flaps": {
+			[]string{
+				"pass 59m", post + "down", "by cy say confirm last Cy #ops", post + "down", "by cy say confirm last Cy #ops",
+				post + "down", "pass 1m", "by bob urgenttoken bob b 1 _ #ops",
+			},
+			"list ann #ops", "down: flapping",
+		},
+		"the message of an earlier outage is deleted": {
+			[]string{post + "down", "by cy say confirm last Cy #ops", post + "down", "by ann say redaction 8.0 Ann #ops"},
+			"list ann #ops", "down: paging",
+		},
 		"the message of an earlier outage is confirmed": {
 			[]string{post + "down", "by cy say confirm last Cy #ops", post + "down"},
 			"by ann say confirm 8.0 Ann #ops", "the alerts that page now are newer",
@@ -467,6 +478,15 @@ func TestNoEverydayActionSilencesAnAlertUnnoticed(t *testing.T) {
 			s.must(c.lines...)
 			s.want(c.query, c.want)
 		})
+	}
+}
+
+func TestATakeoverDoesNotHideAnExpiredWebhookFromALockout(t *testing.T) {
+	s := newOpsScript(t)
+	s.must("by ann urgenttoken ann a 1 1h #ops", "as #ops 3.0 a urgent _ #ops down", "pass 1h")
+	s.must("by bob urgenttoken bob b 1 _ #ops", "by ann adopt #ops b", "by ann revoke ann _")
+	if got := s.line("list bob #ops"); strings.Contains(got, "down: paging") {
+		t.Errorf("after the lockout of its creator: %s", got)
 	}
 }
 

@@ -54,13 +54,14 @@ func (st *state) addWebhook(creator string, t token) reply {
 	return reply{}
 }
 
-// isDisposable reports whether a token has expired, and can be deleted without ending an alert that pages.
+// isDisposable reports whether a token has expired, and can be deleted without ending an alert that pages, or
+// that may do so again when it stops flapping or its confirmation ends.
 func (st *state) isDisposable(t token) bool {
 	if !expired(t.expires, st.now) {
 		return false
 	}
 	table := st.alerts.of(Webhook{t.room, t.hash.ID()})
-	return table == nil || len(table.paging) == 0
+	return table == nil || !table.hasUrgentOutage()
 }
 
 // putWebhooks replaces all webhooks of a room.
