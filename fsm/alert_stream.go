@@ -264,7 +264,8 @@ func (f *FSM) PagingWebhooks() (webhooks []Webhook) {
 }
 
 // FirstResponders returns the users with a device whom an alert of a webhook notifies if it names nobody: whoever
-// is on call, or else all members. It returns nil if there is no such webhook, or it may not page.
+// is on call, or else all members. That includes the escalation past somebody who cannot be reached.
+// It returns nil if there is no such webhook, or it may not page.
 func (f *FSM) FirstResponders(webhook Webhook) (all []Subscriber) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -274,6 +275,9 @@ func (f *FSM) FirstResponders(webhook Webhook) (all []Subscriber) {
 		return nil
 	}
 	a := st.audienceOfWebhook(t, addressing{})
+	if !a.reachesFirst() && t.Rules.EscalateAfter != 0 {
+		a = st.audienceOfRoom(t)
+	}
 	for _, user := range st.possibleSubscribersOf(a.room) {
 		if st.profiles.devices[user] > 0 && !st.disabled[user] && a.notifies(user) {
 			sub := st.subscriber(user)

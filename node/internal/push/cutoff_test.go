@@ -98,6 +98,17 @@ func TestCutOffNodeWarnsWhoeverIsOnCallOfAnAlertThatWasPaging(t *testing.T) {
 	})
 }
 
+func TestCutOffNodeEscalatesIfWhoeverIsOnCallHasNoDevice(t *testing.T) {
+	for noEscalation, warned := range map[bool][]string{false: {bobWarned, cyWarned}, true: nil} {
+		atLastNode(t, func(n *lastNode) {
+			n.do("admin", parley.SetRoom{Name: "#ops", Change: parley.RoomChange{OnCall: new("ann"), NoEscalation: &noEscalation}})
+			n.loseLeader()
+			n.sender.NoteRefusedPost(n.pager, postOfOutage(1, parley.AlertStateUrgent))
+			n.want(61, warned...)
+		})
+	}
+}
+
 func TestCutOffNodeIgnoresPostsThatWouldNotPage(t *testing.T) {
 	atLastNode(t, func(n *lastNode) {
 		ordinary := n.issueWebhook("ordinary", false)
