@@ -50,7 +50,7 @@ func (t *Tracker) Update(reports []parley.Report, now time.Time) (show []parley.
 			a = new(alarm)
 		}
 		current[sourceOf(&r)] = a
-		a.due = a.due || a.latest == nil || r.Message.ID > a.latest.Message.ID || r.Alerts > a.latest.Alerts
+		a.due = a.due || a.latest == nil || hasNews(&r, a.latest)
 		a.latest = &r
 		if a.due && now.Sub(a.shownAt) >= Cooldown {
 			a.shown, a.shownAt, a.due = &r, now, false
@@ -65,6 +65,15 @@ func (t *Tracker) Update(reports []parley.Report, now time.Time) (show []parley.
 	}
 	t.alarms = current
 	return show, deferred
+}
+
+// hasNews reports whether a report counts an alert that the one before it did not. That can be an
+// older alert, which has escalated or lost its confirmation just as the newest has ended.
+func hasNews(r, before *parley.Report) bool {
+	if r.Alerts == before.Alerts {
+		return r.Message.ID != before.Message.ID
+	}
+	return r.Alerts > before.Alerts || r.Message.ID > before.Message.ID
 }
 
 // ShownMessage returns an open urgent message as its alarm has shown it, or nil if there is no such alarm.

@@ -26,6 +26,7 @@ func TestStormRaisesOneAlarmInEachCooldown(t *testing.T) {
 		{"all are resolved", 51, 0, 0, false, false, 0},
 		{"one comes back", 52, 10, 1, false, true, 1},
 		{"it stays", 60, 10, 1, true, false, 1},
+		{"it ends as an older one escalates", 70, 5, 1, true, false, 1},
 	} {
 		var reports []parley.Report
 		if step.alerts > 0 {
