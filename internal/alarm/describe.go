@@ -42,3 +42,12 @@ func IsResolvedByEdit(m *parley.Message) bool {
 	isEdited := m.Attributes.Kind() == parley.KindEdit || m.Attributes.Get(parley.AttrEdited) != ""
 	return isEdited && m.Attributes.Get(parley.AttrAlert) == parley.AlertResolved
 }
+
+// LabelResolved labels the plain text of a message for which [IsResolvedByEdit] is true, unless it begins with
+// Alertmanager's label.
+func LabelResolved(text string) string {
+	if strings.HasPrefix(text, "[RESOLVED]") {
+		return text
+	}
+	return "(resolved) " + text
+}

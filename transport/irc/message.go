@@ -387,7 +387,7 @@ func (c *conn) messageLinesFor(caps capability, msg *parley.Message, how deliver
 		return only(line{source: c.g.server, command: "NOTICE", params: params, time: msg.Time})
 	}
 	if alarm.IsResolvedByEdit(msg) {
-		text = "(resolved) " + text
+		text = alarm.LabelResolved(text)
 	} else if msg.Attributes.Urgent() {
 		text = urgentPrefix(how) + text
 	}

@@ -62,7 +62,7 @@ func PrintLine(w io.Writer, at time.Time, text string) error {
 func FormatMessage(m parley.Message, escape func(string) string) string {
 	m.Body = markup.Plain(&m)
 	if alarm.IsResolvedByEdit(&m) {
-		return FormatSender(m) + ": (resolved) " + escape(m.Body)
+		return FormatSender(m) + ": " + escape(alarm.LabelResolved(m.Body))
 	}
 	if m.Attributes.Get(parley.AttrEdited) != "" {
 		m.Body += " (edited)"
