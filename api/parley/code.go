@@ -181,12 +181,14 @@ func Errorf(c Code, format string, args ...any) *Error {
 }
 
 // Error returns the name of the code and the detail. It returns only the detail where the name would
-// mislead: one code stands for many quotas, and [CodeNoSuchUser] also for rooms and reports.
+// mislead: one code stands for many quotas, [CodeNoSuchUser] also for rooms and reports, and [CodeBadRequest]
+// also for a confirmation that is merely late.
 func (e *Error) Error() string {
 	switch {
 	case e.Detail == "":
 		return e.Code.String()
-	case e.Code.IsQuota(), e.Reason == ReasonNoSuchRoom, e.Reason == ReasonRemovedFromRoom, e.Reason == ReasonNoSuchReport:
+	case e.Code.IsQuota(), e.Reason == ReasonNoSuchRoom, e.Reason == ReasonRemovedFromRoom, e.Reason == ReasonNoSuchReport,
+		e.Reason == ReasonUrgentMessageEnded, e.Reason == ReasonAlertsPageAgain:
 		return e.Detail
 	}
 	return e.Code.String() + ": " + e.Detail

@@ -411,6 +411,7 @@ func (p *pendingCommand) cancel() {
 // unlocks mu. mu is held.
 func (p *pendingCommand) failAndUnlock(err error) {
 	switch {
+	case !p.mayHaveApplied && CodeOf(err) == CodeBadRequest: // a refusal, which "not sent" would describe wrongly
 	case !p.mayHaveApplied:
 		err = NotSent(err)
 	case NotApplied(err): // true for the last attempt only
