@@ -9,6 +9,7 @@ import (
 	"iter"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/parley-chat/parley/api/parley"
@@ -247,6 +248,11 @@ func TestChatExitStatus(t *testing.T) {
 
 // A command without an answer says whether it may still take effect.
 func TestChatSaysWhetherCommandMayTakeEffect(t *testing.T) {
+	// In real time, the deadline could pass during an attempt, whose outcome would then be unknown.
+	synctest.Test(t, testCommandsWithoutAnAnswer)
+}
+
+func testCommandsWithoutAnAnswer(t *testing.T) {
 	f := parleytest.NewFake()
 	defer f.Close()
 	for _, c := range []struct {
