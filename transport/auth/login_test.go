@@ -583,6 +583,19 @@ func TestManySessions(t *testing.T) {
 	})
 }
 
+// A forged link opens no session, so it must not count against the rate limit that its address has for those.
+func TestForgedConfirmLinksUseUpNoSessions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		here := quick(Config{Cluster: parleytest.NewFake()}).Anonymous("192.0.2.1")
+		for n := range newSessionRate.Burst + 1 {
+			forged := parley.Request{Session: parley.NewSessionID(1), Seq: 1, Command: parley.ConfirmByLink{Secret: "forged"}}
+			if r, err := parley.Do(t.Context(), here, forged); err != nil || r.Reason != parley.ReasonBadConfirmLink {
+				t.Fatalf("link %d: %v, %v", n, r.Err(), err)
+			}
+		}
+	})
+}
+
 // TestPanicInQueryIsContained: a panic while answering a query does not crash the node.
 func TestPanicInQueryIsContained(t *testing.T) {
 	s := newStage(t, parley.Policy{}, "ann")

@@ -138,10 +138,6 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 		s.auth.cluster.Start(ctx, r, done)
 		return
 	}
-	if err := s.limitNewSessions(r.Session); err != nil {
-		done(parley.Result{}, err)
-		return
-	}
 	rights, known := parley.SpecOf(r.Command)
 	if !known {
 		done(parley.Result{}, parley.Errorf(parley.CodeBadRequest, "%T is not in the table of commands", r.Command))
@@ -149,6 +145,17 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 	}
 	if refusal := s.permit(r.Command, rights); refusal.Code != parley.CodeOK {
 		done(refusal, nil)
+		return
+	}
+	if c, ok := r.Command.(parley.ConfirmByLink); ok {
+		// Anybody can cause this refusal. So unlike those below, it stays out of the log, and opens no session.
+		if refusal, err := s.checkConfirmLink(parley.WithoutStale(ctx), c.Secret); err != nil || refusal.Code != parley.CodeOK {
+			done(refusal, err)
+			return
+		}
+	}
+	if err := s.limitNewSessions(r.Session); err != nil {
+		done(parley.Result{}, err)
 		return
 	}
 	var refusal parley.Result
@@ -168,12 +175,6 @@ func (s *service) Start(ctx context.Context, r parley.Request, done func(parley.
 		}
 		if _, creates := c.(parley.CreateRoom); creates {
 			refusal = s.limitCreation()
-		}
-	case parley.ConfirmByLink:
-		// Unlike the refusals below, this one stays out of the log, because anybody can cause it.
-		if refusal, err := s.checkConfirmLink(parley.WithoutStale(ctx), c.Secret); err != nil || refusal.Code != parley.CodeOK {
-			done(refusal, err)
-			return
 		}
 	case parley.AddInvite:
 		c.Node = s.auth.cfg.Node

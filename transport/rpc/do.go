@@ -30,14 +30,15 @@ func newSessions(svc parley.Service, n int) sessions {
 }
 
 // forCommand picks the session for a command by the hash of its key. A command with a password gets a new
-// session, because hashing a password is slow and would delay the commands behind it.
+// session, because hashing a password is slow and would delay the commands behind it. So does a Confirm
+// link, because a forged one waits for the leader and leaves a gap in the sequence numbers.
 func (s *sessions) forCommand(c parley.Command) *parley.Session {
 	switch c := c.(type) {
 	case parley.CreateUser:
 		if c.Password != "" {
 			return parley.NewSession(s.svc)
 		}
-	case parley.SetPassword, parley.ResetPassword:
+	case parley.SetPassword, parley.ResetPassword, parley.ConfirmByLink:
 		return parley.NewSession(s.svc)
 	}
 	return s.all[maphash.String(s.seed, c.Key())%uint64(len(s.all))]

@@ -2,6 +2,8 @@ package web
 
 import (
 	"net/http"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/parley-chat/parley/api/parley"
@@ -21,5 +23,28 @@ func TestForgedConfirmLinkStaysOutOfTheLog(t *testing.T) {
 		if r, answer := w.do("POST", "/confirm/forged", ""); r.StatusCode != http.StatusForbidden {
 			t.Errorf("a wrong secret: %s %s", r.Status, answer)
 		}
+	}
+}
+
+// Refusing a link takes a round trip to the leader, and many phones can share the address of an attacker.
+func TestForgedConfirmLinkHoldsUpNoOther(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, Config{})
+	asking, release := make(chan struct{}), make(chan struct{})
+	var asked atomic.Bool
+	w.fake.OnGet(func(parley.Query) error {
+		if !asked.Swap(true) {
+			close(asking)
+			<-release
+		}
+		return nil
+	})
+	var first sync.WaitGroup
+	defer first.Wait()
+	defer close(release)
+	first.Go(func() { w.do("POST", "/confirm/first", "") })
+	<-asking
+	if r, answer := w.do("POST", "/confirm/second", ""); r.StatusCode != http.StatusForbidden {
+		t.Errorf("while another link waits for the leader: %s %s", r.Status, answer)
 	}
 }
