@@ -325,7 +325,7 @@ var (
 // Paging.
 var (
 	refusedBadConfirmLink = defineRefusal(216, parley.CodePermissionDenied, parley.ReasonBadConfirmLink,
-		"this link confirms nothing, perhaps because its device was removed: confirm in the web client, or with 'parley confirm'")
+		"this link confirms nothing, perhaps because its device or a node was removed: confirm in a newer notification, in the web client, or with 'parley confirm'")
 	refusedUrgentMessageEnded = defineRefusal(217, parley.CodeBadRequest, parley.ReasonUrgentMessageEnded,
 		"this urgent message has already ended")
 	refusedUrgentNeedsLogin = defineRefusal(125, parley.CodePermissionDenied, parley.ReasonUrgentNeedsLogin,

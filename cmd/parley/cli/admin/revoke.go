@@ -63,7 +63,7 @@ off single sign-on. Older passwords and tokens stay. Without --yes, it only list
 }
 
 // revokedAdvice is what is left to do after 'parley admin revoke --since'. Its argument names the administrators.
-const revokedAdvice = `These credentials have ended, with the invitations and reset links since then, and all those of administrators.
+const revokedAdvice = `These credentials have ended. So have the invitations and reset links that were made since then, or by an administrator.
 Anyone who has lost a password needs 'parley admin reset USER', or 'parley admin passwd USER'.
 Replace each webhook that has ended, or its alerts are lost: see 'parley token issue --help'.
 Older credentials remain, and so do settings that the intruder may have changed. Check 'parley admin policy',
@@ -82,7 +82,7 @@ func (r *adminCmd) showRevocation(rev adminapi.Revocation) error {
 		fmt.Fprintln(w, "  no password, token, webhook, device or SSO identity")
 	}
 	if !rev.Revoked {
-		fmt.Fprintln(w, "Nothing has changed. --yes ends these credentials, the invitations and reset links since then, and all those of administrators.")
+		fmt.Fprintln(w, "Nothing has changed. --yes ends these credentials, and the invitations and reset links that were made since then, or by an administrator.")
 		if rev.SSOWasOn {
 			fmt.Fprintln(w, "It also turns single sign-on off.")
 		}
