@@ -124,7 +124,7 @@ func TestUrgentSaysWhomItHasReached(t *testing.T) {
 	t.Parallel()
 	p := startPager(t, "")
 	p.want(`^0: `, "Cy", "room", "join", "#ops")
-	p.want(`^0: changed #ops\nwarning: cy has no device that works`, "Ann", "room", "set", "#ops", "--on-call", "cy")
+	p.want(`^0: changed #ops\nwarning: A member who is on call has no working device`, "Ann", "room", "set", "#ops", "--on-call", "cy")
 	p.want(`^0: Sent to Ben's phone\. Cy has no device\. Escalated to the whole room\.\n$`, "Ann", "send", "#ops", "down", "--urgent")
 	p.want(`^0: canceled #ops Ann: \(urgent\) down\n$`, "Ann", "confirm", "#ops")
 	p.want(`^5: Cy has no device\. Nobody can be reached\.\n$`, "Ann", "send", "cy", "down", "--urgent")
