@@ -5,15 +5,16 @@ package disk
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"syscall"
 )
 
 // Lock opens a file with the flags of os.OpenFile, and takes an exclusive flock on it. The lock
-// lasts until the file is closed or the process exits. If somebody else holds it, Lock fails at
+// lasts until it is closed or the process exits. If somebody else holds it, Lock fails at
 // once, and says that the file's directory is in use.
-func Lock(path string, flags int) (*os.File, error) {
+func Lock(path string, flags int) (io.Closer, error) {
 	f, err := os.OpenFile(path, flags, 0o600)
 	if err != nil {
 		return nil, err
@@ -25,5 +26,13 @@ func Lock(path string, flags int) (*os.File, error) {
 		}
 		return nil, fmt.Errorf("cannot lock %s: %w", path, err)
 	}
-	return f, nil
+	return heldLock{f}, nil
+}
+
+type heldLock struct{ file *os.File }
+
+// Close releases the lock. Closing the file would not be enough, because a child process that another
+// goroutine is starting shares the lock until its exec.
+func (l heldLock) Close() error {
+	return errors.Join(syscall.Flock(int(l.file.Fd()), syscall.LOCK_UN), l.file.Close())
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -48,7 +49,7 @@ const (
 // Dir is a node's data directory. It is locked against other processes until Close.
 type Dir struct {
 	path string
-	lock *os.File
+	lock io.Closer
 	name string
 	data string // the subdirectory with the log and the state, such as "group-0"
 

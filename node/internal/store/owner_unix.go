@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"syscall"
 )
 
@@ -26,7 +25,7 @@ func (d *Dir) ChownToOwner() error {
 		return err
 	}
 	defer root.Close()
-	for _, name := range []string{filepath.Base(d.lock.Name()), identityFile, d.data} {
+	for _, name := range []string{lockName, identityFile, d.data} {
 		walked := fs.WalkDir(root.FS(), name, func(path string, _ fs.DirEntry, err error) error {
 			if err != nil {
 				return err
