@@ -23,7 +23,7 @@ func (r *room) followOutages(title string, report func(outage int, down bool)) {
 	phone := r.addPhone()
 	for outage := 1; outage <= 2; outage++ {
 		for _, want := range []parley.AlertStatus{parley.AlertStatusPaging, parley.AlertStatusResolved} {
-			rings := len(phone)
+			before := len(phone)
 			leader := r.leader()
 			r.victim.Store(leader)
 			report(outage, want == parley.AlertStatusPaging)
@@ -34,7 +34,7 @@ func (r *room) followOutages(title string, report func(outage int, down bool)) {
 				r.t.Fatalf("outage %d should be %s: the alerts are %+v, and the urgent messages %+v", outage, want, alerts, pages)
 			}
 			if want == parley.AlertStatusPaging {
-				wait.Until(r.t, "the phone rings", func() bool { return len(phone) > rings })
+				wait.Until(r.t, "the phone is notified", func() bool { return len(phone) > before })
 			}
 			r.t.Logf("outage %d is %s after kill -9 of the leader; %d urgent message(s)", outage, want, len(pages))
 			r.restart(leader)
