@@ -16,6 +16,9 @@ import (
 )
 
 // maxFirstVisit is how many bytes a browser may receive until a new user can chat, headers included.
+//
+// The count varies by a few kilobytes. Each answer has some 375 bytes of headers, and timers start some of the calls,
+// such as the one that marks messages as read. The slower the machine is, the more of those are counted.
 const maxFirstVisit = 120_000
 
 // TestTraffic counts what crosses the line: on the first visit, on the next one, and while the tab is idle. With

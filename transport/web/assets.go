@@ -39,7 +39,7 @@ var loadWebClient = sync.OnceValue(func() webClient {
 	sources := embeddedSources()
 	files := map[string][]byte{
 		"main.js":       bundle(sources, "main.js"),
-		"worker.js":     minify(sources["worker.js"]),
+		"worker.js":     minifyScript(sources["worker.js"]),
 		"style.css":     minify(sources["style.css"]),
 		"index.html":    sources["index.html"],
 		"manifest.json": sources["manifest.json"],

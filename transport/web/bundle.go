@@ -43,26 +43,8 @@ func bundle(sources map[string][]byte, entry string) []byte {
 		source = importStatement.ReplaceAllFunc(source, onlyNewlines)
 		source = exportStatement.ReplaceAll(source, []byte("$1"))
 		fmt.Fprintf(&out, "export const {%[1]s} = (() => { // %[2]s\n%[3]sreturn {%[1]s};\n})();\n",
-			strings.Join(exports, ", "), name, minify(source))
+			strings.Join(exports, ", "), name, minifyScript(source))
 	}
 	add(entry)
 	return out.Bytes()
-}
-
-// ownLineComment matches a comment of JavaScript or CSS that has no code on its lines. Like indentation, it could also
-// match inside a string of several lines, but the web client has none.
-var (
-	ownLineComment = regexp.MustCompile(`(?m)^ *(//.*|/\*([^*]|\*+[^*/])*\*+/)$`)
-	indentation    = regexp.MustCompile(`(?m)^ +`)
-)
-
-// minify removes most comments, and the indentation. Together, they are a quarter of the compressed size. The lines
-// keep their numbers.
-func minify(source []byte) []byte {
-	source = ownLineComment.ReplaceAllFunc(source, onlyNewlines)
-	return indentation.ReplaceAll(source, nil)
-}
-
-func onlyNewlines(text []byte) []byte {
-	return bytes.Repeat([]byte("\n"), bytes.Count(text, []byte("\n")))
 }

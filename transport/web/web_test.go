@@ -384,10 +384,22 @@ func TestAssetsAreCompressed(t *testing.T) {
 }
 
 func TestMinifyKeepsCodeAndLines(t *testing.T) {
-	const code = "/** @type {T} */ (a).b = '//'; // why\nc(); /* d */\n"
-	got := minify([]byte("// top\n/**\n * a * b\n **/\n  " + code + "  /* end */\n"))
-	if want := "\n\n\n\n" + code + "\n"; string(got) != want {
-		t.Errorf("%q, want %q", got, want)
+	for source, want := range map[string]string{
+		"// top\n/**\n * a * b\n **/\n  a();\n  /* end */\n": "\n\n\n\na();\n\n",
+		"if (a !== b) { // it's why\n":                       "if(a!==b){\n",
+		"return /** @type {T} */ a; /* b */":                 "return a;",
+		"f = a => a - -1 + +b;":                              "f=a=>a - -1 + +b;",
+		`f('a, \' // b', "c: ' /* d */"); // e`:              `f('a, \' // b',"c: ' /* d */");`,
+		"a = `b, ${c ? `d, // e` : ''}`;":                    "a=`b, ${c ? `d, // e` : ''}`;",
+		"a = /[ //'], (b)/;\nc = 'd, e';":                    "a=/[ //'], (b)/;\nc='d, e';",
+	} {
+		if got := minifyScript([]byte(source)); string(got) != want {
+			t.Errorf("%q becomes %q, want %q", source, got, want)
+		}
+	}
+	const rule = `a :is(b) c { content: " /* d */"; }`
+	if got := minify([]byte("  " + rule + " /* why */")); string(got) != rule {
+		t.Errorf("%q, want %q", got, rule)
 	}
 }
 
@@ -400,14 +412,14 @@ func TestBundleHasEachModuleOnceAfterItsImports(t *testing.T) {
 	}, "main.js")
 	const want = `export const {$a, A} = (() => { // lib/a.js
 
-const $a = 1;
-class A {}
+const $a=1;
+class A{}
 return {$a, A};
 })();
 export const {b} = (() => { // ui/b.js
 
-const own = 1;
-async function b() {}
+const own=1;
+async function b(){}
 return {b};
 })();
 export const {} = (() => { // main.js
