@@ -243,7 +243,7 @@ func (d *devCluster) awaitReady(ctx context.Context, c *local.Cluster) error {
 	chat := programCommand() + " chat --servers " + strings.Join(c.Servers(), ",")
 	status, err := cli.AwaitLeader(ctx, cli.StatusOf(s))
 	if parley.CodeOf(err) == parley.CodeUnauthenticated { // only the leader's name is missing: each node has reported one
-		_, err = fmt.Fprintf(d.Stdout, "ready: logins are required; open http://%s, or try: %s\n", c.Servers()[0], chat)
+		_, err = fmt.Fprintf(d.Stdout, "ready: logins are required; open http://%s or try: %s\n", c.Servers()[0], chat)
 		if d.share && err == nil {
 			_, err = fmt.Fprintln(d.Stdout, "everybody on your network can open this link, and log in")
 		}
@@ -255,7 +255,7 @@ func (d *devCluster) awaitReady(ctx context.Context, c *local.Cluster) error {
 	if err != nil {
 		return fmt.Errorf("not ready: %w", err)
 	}
-	_, err = fmt.Fprintf(d.Stdout, "ready: %s leads; open %s, or try: %s\n", cli.LeaderOf(status.Members), link, chat)
+	_, err = fmt.Fprintf(d.Stdout, "ready: %s leads; open %s or try: %s\n", cli.LeaderOf(status.Members), link, chat)
 	if d.share && err == nil {
 		_, err = fmt.Fprintln(d.Stdout, "everybody on your network can open this link, join, and read along")
 	}
