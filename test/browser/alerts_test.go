@@ -96,6 +96,10 @@ func TestAlerts(t *testing.T) {
 	ben.sees(".warning", "still knows")
 	ben.sees("#hooks", "created by Ben")
 	ben.Screenshot("warning.png")
+
+	ben.until(`!document.querySelector('.while-offline').checkVisibility()`)
+	c.Nodes()[0].Kill()
+	ben.sees("#alert-summary .while-offline", "may be out of date")
 }
 
 const mouseDown, mouseUp = "mousePressed", "mouseReleased"

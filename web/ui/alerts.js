@@ -79,9 +79,10 @@ function drawHeader({ firing = 0, unconfirmed = 0, onCall, problems = [], alerts
     { text: `${onCall ?? 'nobody'} on call` },
     { text: !isOpen && problems.length && `${problems.length} problem${problems.length > 1 ? 's' : ''}` },
     { text: cluster.alone && cluster.asOf && `as of ${formatMoment(cluster.asOf)}` },
+    { text: 'may be out of date', className: 'while-offline' },
   ];
   drawRows($('#alert-summary'), parts.filter(part => part.text).map((part, i) => ({ ...part, key: String(i) })),
-    ({ key, text, alarming }) => make('span', {}, key !== '0' && ' · ',
+    ({ key, text, alarming, className = '' }) => make('span', { className }, key !== '0' && ' · ',
       make('bdi', { className: classes({ failing: alarming }) }, text)));
 
   const key = `all ${current}`;
@@ -129,7 +130,7 @@ function drawAlert(row) {
 function remarkOn({ status, escalated, confirmedBy }) {
   if (status === 'flapping') return 'pages within 5 minutes';
   if (status === 'silent') return 'does not page';
-  if (status === 'paging') return escalated ? 'pages everybody' : '';
+  if (status === 'paging') return escalated ? 'escalated' : '';
   if (!confirmedBy) return '';
   return `${status === 'resolved' ? 'confirmed by' : 'by'} ${isMe(confirmedBy) ? 'you' : confirmedBy}`;
 }
