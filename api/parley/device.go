@@ -259,8 +259,8 @@ type PushText uint8
 
 // The values of PushText. The numbers are part of the protocols.
 const (
-	// PushTextTitles shows the titles of alerts on all devices, and the texts of messages only in browsers,
-	// whose push services cannot read them.
+	// PushTextTitles shows the titles of alerts and the cluster's own notices on all devices, and the texts of
+	// other messages only in browsers, whose push services cannot read them.
 	PushTextTitles PushText = 0
 	PushTextOn     PushText = 1 // shows titles and texts on all devices
 	PushTextOff    PushText = 2 // shows neither

@@ -127,7 +127,9 @@ func (s *Sender) compose(j job, d parley.Device) (*Notification, error) {
 	} else if m == nil || j.Reminder > 0 || m.ID <= sub.Read || s.isQuiet(&sub) {
 		return nil, err
 	}
-	n := describe(&sub, m, delivery, policy.PushText.ShowsMessagesOn(d))
+	// A notice of the cluster, such as that of a handover, quotes no message, so it counts as a title.
+	showsNotice := m.Attributes.IsSystem() && policy.PushText != parley.PushTextOff
+	n := describe(&sub, m, delivery, showsNotice || policy.PushText.ShowsMessagesOn(d))
 	if n.Urgent && d.Service() == parley.ServiceNtfy {
 		n.confirmSecret = s.State.ConfirmSecret(j.User, j.Device, j.Message, fsm.AlertView{})
 	}

@@ -11,8 +11,8 @@ import (
 
 func TestPolicySaysWhichDevicesGetTitlesAndTexts(t *testing.T) {
 	for policy, want := range map[parley.PushText]struct{ browser, ntfy string }{
-		parley.PushTextTitles: {"DiskFull salary", "DiskFull"},
-		parley.PushTextOn:     {"DiskFull salary", "DiskFull salary"},
+		parley.PushTextTitles: {"DiskFull, salary, on call", "DiskFull, on call"},
+		parley.PushTextOn:     {"DiskFull, salary, on call", "DiskFull, salary, on call"},
 		parley.PushTextOff:    {"", ""},
 	} {
 		inWorld(t, func(w *world) {
@@ -32,12 +32,13 @@ func TestPolicySaysWhichDevicesGetTitlesAndTexts(t *testing.T) {
 
 			w.send("#ops", "#ops", "DiskFull\ndetails", "urgent=true")
 			w.send("Ann", "Bob", "salary", "urgent=true")
-			for _, n := range w.pass(5) {
+			w.do("Ann", parley.SetRoom{Name: "#ops", By: "ann", Change: parley.RoomChange{OnCall: new("bob")}})
+			for _, n := range w.pass(15) {
 				browser += n.Title + n.Body
 			}
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			for _, word := range []string{"DiskFull", "details", "salary"} {
+			for _, word := range []string{"DiskFull", "details", "salary", "on call"} {
 				if strings.Contains(browser, word) != strings.Contains(want.browser, word) ||
 					strings.Contains(ntfy, word) != strings.Contains(want.ntfy, word) {
 					w.Fatalf("push-text %v: browsers got %q and ntfy %q, want the words %+v", policy, browser, ntfy, want)

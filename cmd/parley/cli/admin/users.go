@@ -297,9 +297,10 @@ func (r *adminCmd) policyCmd() *cobra.Command {
                               as ntfy.example.org or 10.0.0.5:8080; 'browsers' stands for
                               the push services of the known browsers; public:HOST, which
                               administrators can add, needs https and public addresses
-  push-text titles|on|off     what notifications show: 'titles' sends the titles of alerts to
-                              all devices, and the texts of messages only to browsers, which
-                              is encrypted; 'on' sends both to all devices, and 'off' neither
+  push-text titles|on|off     what notifications show: 'titles' sends the titles of alerts and
+                              the cluster's notices to all devices, and other texts only to
+                              browsers, which is encrypted; 'on' sends all of them to all
+                              devices, and 'off' none
   stale-reads AGE             maximum age of the data that a node without a majority lets
                               people read, such as 7d or 12h; 0 turns that off
 
