@@ -229,8 +229,10 @@ func (t *term) dueAttempts() (due []*attempt) {
 		due = append(due, n.next)
 	}
 	slices.SortFunc(due, func(a, b *attempt) int {
+		if a.userCreated != b.userCreated { // the usual case, which cmp.Or would not cut short
+			return cmp.Compare(a.userCreated, b.userCreated)
+		}
 		return cmp.Or(
-			cmp.Compare(a.userCreated, b.userCreated),
 			cmp.Compare(a.record.failures, b.record.failures),
 			cmp.Compare(a.turn, b.turn),
 			t.urgencyOf(a).compare(t.urgencyOf(b)),

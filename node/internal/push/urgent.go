@@ -12,12 +12,13 @@ import (
 	"github.com/parley-chat/parley/internal/stopwatch"
 )
 
-// restPerItem is the pause between a step and an early one, for each pending record and open urgent message.
+// restPerItem is the least pause between a step and an early one, for each pending record and open urgent message.
 // A step examines them all, so this keeps a flood of urgent messages from using up a processor.
 const restPerItem = 10 * time.Microsecond
 
 // awaitStep waits until the next step is due, and sets t.early. It returns false if ctx is done.
 func (t *term) awaitStep(ctx context.Context, steps <-chan time.Time) bool {
+	rested := stopwatch.Start()
 	select {
 	case <-steps:
 		t.early = false
@@ -31,7 +32,7 @@ func (t *term) awaitStep(ctx context.Context, steps <-chan time.Time) bool {
 	select {
 	case <-steps:
 		t.early = false
-	case <-time.After(rest):
+	case <-time.After(rest - rested.Elapsed()):
 		t.early = true
 	case <-ctx.Done():
 		return false
