@@ -29,10 +29,12 @@ func (t *term) awaitStep(ctx context.Context, steps <-chan time.Time) bool {
 	case <-t.answered:
 	}
 	rest := time.Duration(len(t.records)+len(t.tables)+t.State.OpenUrgentCount()) * restPerItem
+	// The pause is never zero, so that in virtual time a step comes after all changes of one instant.
+	rest = max(rest-rested.Elapsed(), time.Nanosecond)
 	select {
 	case <-steps:
 		t.early = false
-	case <-time.After(rest - rested.Elapsed()):
+	case <-time.After(rest):
 		t.early = true
 	case <-ctx.Done():
 		return false
