@@ -226,16 +226,6 @@ const (
 	verdictsPerCommand = 16
 )
 
-// hasOnlyAlertsToSave reports whether all changes since the last save are deliveries for alerts.
-func (p *pending) hasOnlyAlertsToSave() bool {
-	for k := range p.changed {
-		if !k.alerts || !k.isDelivery() {
-			return false
-		}
-	}
-	return true
-}
-
 // saveDevices replicates which devices have begun or ceased to fail.
 func (t *term) saveDevices(devices []fsm.DeviceReport) error {
 	for part := range slices.Chunk(devices, devicesPerCommand) {

@@ -16,8 +16,8 @@
 // It also tells the devices of a user of changes to the account, such as a new device (announce.go). Only the
 // warnings of a node that is cut off need no leader (cutoff.go).
 //
-// Delivery is at least once. Nothing but an alert is sent before its pending delivery is replicated, and
-// that stays until the push service has answered. So a new leader loses no notification, and repeats
+// Delivery is at least once. Nothing is sent before its pending delivery is replicated, and that
+// stays until the push service has answered. So a new leader loses no notification, and repeats
 // only those of the last second. See ADR 99.
 package push
 
@@ -218,11 +218,6 @@ func (t *term) step(ctx context.Context) error {
 	upTo, err := t.queueOrdinary(a)
 	if err != nil {
 		return err
-	}
-	if t.early && t.hasOnlyAlertsToSave() {
-		// A new leader would derive these deliveries from the alerts again, so they need not wait for a commit.
-		t.startDeliveries(ctx)
-		return t.save(upTo)
 	}
 	if err := t.save(upTo); err != nil {
 		return err
