@@ -46,7 +46,7 @@ const (
 	// notifyInterval is the cooldown between two notifications for the same user and conversation,
 	// and also the time between two reminders of an urgent message.
 	notifyInterval = time.Minute
-	// retryFor is how long a failing delivery is retried before it is dropped.
+	// retryFor is how long a failing delivery is retried before it is dropped, unless it is for alerts.
 	retryFor = 10 * time.Minute
 )
 
