@@ -16,16 +16,20 @@ type postCmd struct {
 	File *ReplicatedFile `cbor:",omitzero"`
 }
 
-// postOf returns the post that a request stands for, if any.
-func postOf(request parley.Command, as *actor) (post parley.Post, ok bool) {
+// postOf returns the post that a request stands for, or nil.
+func postOf(request parley.Command, as *actor) *parley.Post {
 	if !as.isWebhook() {
-		return post, false
+		return nil
 	}
-	if send, isSend := request.(parley.Send); isSend && send.Attributes.Urgent() {
-		return parley.Post{Message: send, Alerts: []parley.Alert{parley.KeylessAlert("", send.Body)}}, true
+	switch c := request.(type) {
+	case parley.Post:
+		return &c
+	case parley.Send:
+		if c.Attributes.Urgent() {
+			return &parley.Post{Message: c, Alerts: []parley.Alert{parley.KeylessAlert("", c.Body)}}
+		}
 	}
-	post, ok = request.(parley.Post)
-	return post, ok
+	return nil
 }
 
 func (c *postCmd) check(as actor) reply {

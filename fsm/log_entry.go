@@ -86,8 +86,8 @@ func (b *Batch) addRequest(o *op, r parley.Request, file *ReplicatedFile) (rep r
 	if rep.refused() {
 		return rep
 	}
-	if post, ok := postOf(r.Command, &o.as); ok {
-		c := &postCmd{post, file}
+	if post := postOf(r.Command, &o.as); post != nil {
+		c := &postCmd{*post, file}
 		if rep := c.check(o.as); rep.refused() {
 			return rep
 		}

@@ -34,11 +34,13 @@ func (Post) command() {}
 
 // MessageOf returns the message of a [Send] or a [Post]. ok is false for other commands.
 func MessageOf(c Command) (message Send, ok bool) {
-	if post, isPost := c.(Post); isPost {
-		return post.Message, true
+	switch c := c.(type) {
+	case Send:
+		return c, true
+	case Post:
+		return c.Message, true
 	}
-	message, ok = c.(Send)
-	return message, ok
+	return Send{}, false
 }
 
 // The limits of a [Post].
