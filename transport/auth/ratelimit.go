@@ -24,7 +24,7 @@ import (
 //
 // New users and new sessions are limited by token buckets.
 //
-// The counters are in a hash table of fixed size, so that an attacker cannot make it grow.
+// The counters are found by a hash with a fixed range, so that an attacker cannot make them grow without bound.
 // Addresses or users whose hashes collide share their limits.
 type rateLimiter struct {
 	maxDelay time.Duration
@@ -34,14 +34,14 @@ type rateLimiter struct {
 	began    time.Time
 
 	mu       sync.Mutex
-	counts   *[3 * tableSize]counters // three tables; see tableOf
-	pending  int                      // logins and new passwords that hold a slot
-	suspects int                      // suspect ones among them, which may hold only half of the slots
+	counts   map[uint64]*counters // three tables of tableSize keys each; see tableOf
+	pending  int                  // logins and new passwords that hold a slot
+	suspects int                  // suspect ones among them, which may hold only half of the slots
 }
 
 // counters is the rate limit state of one address, one user, or one user at one address. Its times
-// are relative to rateLimiter.began, because a time.Time contains a pointer. Without pointers, the
-// garbage collector skips the table, and untouched parts of it use no memory.
+// are relative to rateLimiter.began, because a time.Time contains a pointer, which the garbage
+// collector would have to follow.
 type counters struct {
 	failed   int              // failed logins; reset after rateLimiter.forget without one
 	last     time.Duration    // time of the last failure
@@ -79,11 +79,22 @@ var (
 func newRateLimiter(cfg Config) *rateLimiter {
 	return &rateLimiter{
 		maxDelay: cfg.MaxDelay, forget: cfg.Forget, max: cfg.MaxWaiting, seed: maphash.MakeSeed(),
-		began: time.Now(), counts: new([3 * tableSize]counters),
+		began: time.Now(), counts: make(map[uint64]*counters),
 	}
 }
 
 func (l *rateLimiter) now() time.Duration { return time.Since(l.began) }
+
+// countersOf returns the counters of a key, and allocates them on first use. Allocating all of them
+// in advance would more than double the live heap of a small node. mu is held.
+func (l *rateLimiter) countersOf(k uint64) *counters {
+	c := l.counts[k]
+	if c == nil {
+		c = new(counters)
+		l.counts[k] = c
+	}
+	return c
+}
 
 // enter takes a slot for a login or a new password, and waits out the delay that earlier failures
 // have earned. known says that the user exists and has a password. For a new user, c.User is "".
@@ -112,7 +123,7 @@ func (l *rateLimiter) enter(ctx context.Context, c parley.Credentials, known boo
 	case ofAddress > 0:
 		limit /= 4
 	}
-	if l.counts[keys.address].pending >= max(1, limit) || suspect && l.suspects >= l.max/2 || l.pending >= l.max {
+	if l.countersOf(keys.address).pending >= max(1, limit) || suspect && l.suspects >= l.max/2 || l.pending >= l.max {
 		l.recordFailure(now, keys.both)
 		l.mu.Unlock()
 		return nil, suspect, parley.Errorf(parley.CodeOverloaded,
@@ -126,7 +137,7 @@ func (l *rateLimiter) enter(ctx context.Context, c parley.Credentials, known boo
 		defer l.mu.Unlock()
 		l.take(keys, suspect, -1)
 		if ok {
-			l.counts[keys.both].failed = 0
+			l.countersOf(keys.both).failed = 0
 		} else {
 			l.recordFailure(l.now(), keys.user, keys.address, keys.both)
 		}
@@ -163,8 +174,8 @@ func (l *rateLimiter) take(keys loginKeys, suspect bool, n int) {
 	if suspect {
 		l.suspects += n
 	}
-	l.counts[keys.user].pending += n
-	l.counts[keys.address].pending += n
+	l.countersOf(keys.user).pending += n
+	l.countersOf(keys.address).pending += n
 }
 
 // newUser charges a new user to an address. If that exceeds the rate limit, it returns how long
@@ -173,7 +184,7 @@ func (l *rateLimiter) newUser(address string) (wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	keys := l.keys(parley.Credentials{Address: address})
-	return l.counts[keys.address].users.Take(time.Now(), newUserRate)
+	return l.countersOf(keys.address).users.Take(time.Now(), newUserRate)
 }
 
 // newSession charges a new session to an address, and to the user if there is one. It reports
@@ -182,8 +193,8 @@ func (l *rateLimiter) newSession(user, address string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	keys := l.keys(parley.Credentials{User: user, Address: address})
-	return l.counts[keys.address].sessions.Take(time.Now(), newSessionRate) == 0 &&
-		(user == "" || l.counts[keys.user].sessions.Take(time.Now(), newSessionRate) == 0)
+	return l.countersOf(keys.address).sessions.Take(time.Now(), newSessionRate) == 0 &&
+		(user == "" || l.countersOf(keys.user).sessions.Take(time.Now(), newSessionRate) == 0)
 }
 
 // administer charges a command to an administrator. It reports whether that is within the rate limit.
@@ -191,7 +202,7 @@ func (l *rateLimiter) administer(user string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	keys := l.keys(parley.Credentials{User: user})
-	return l.counts[keys.user].commands.Take(time.Now(), administerRate) == 0
+	return l.countersOf(keys.user).commands.Take(time.Now(), administerRate) == 0
 }
 
 // ssoLogin charges a step of an SSO login to an address. It reports whether that is within the rate limit.
@@ -199,7 +210,7 @@ func (l *rateLimiter) ssoLogin(address string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	keys := l.keys(parley.Credentials{Address: address})
-	return l.counts[keys.address].sso.Take(time.Now(), ssoLoginRate) == 0
+	return l.countersOf(keys.address).sso.Take(time.Now(), ssoLoginRate) == 0
 }
 
 // hasFailures reports whether logins of this user from this address have failed often enough to be
@@ -212,10 +223,10 @@ func (l *rateLimiter) hasFailures(user, address string) bool {
 
 // failed returns the number of recent failed logins for a key. mu is held.
 func (l *rateLimiter) failed(k uint64, now time.Duration) int {
-	if now-l.counts[k].last > l.forget {
+	if now-l.countersOf(k).last > l.forget {
 		return 0
 	}
-	return l.counts[k].failed
+	return l.countersOf(k).failed
 }
 
 // delay returns the backoff that the failures of a key have earned. mu is held.
@@ -229,14 +240,14 @@ func (l *rateLimiter) delay(k uint64, now time.Duration) time.Duration {
 
 // quiet reports whether a key would still have no delay if all its pending logins failed. mu is held.
 func (l *rateLimiter) quiet(k uint64, now time.Duration) bool {
-	return l.failed(k, now)+l.counts[k].pending <= freeFailures
+	return l.failed(k, now)+l.countersOf(k).pending <= freeFailures
 }
 
 // recordFailure counts a failed login for each key. mu is held.
 func (l *rateLimiter) recordFailure(now time.Duration, keys ...uint64) {
 	for _, k := range keys {
-		l.counts[k].failed = l.failed(k, now) + 1
-		l.counts[k].last = now
+		l.countersOf(k).failed = l.failed(k, now) + 1
+		l.countersOf(k).last = now
 	}
 }
 

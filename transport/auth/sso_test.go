@@ -293,7 +293,7 @@ func TestAnonymousClientsCannotFloodTheProvider(t *testing.T) {
 	}
 	const attacker = "198.51.100.1"
 	limiter := s.guard.limiter
-	bucket := &limiter.counts[limiter.keys(parley.Credentials{Address: attacker}).address].sso
+	bucket := &limiter.countersOf(limiter.keys(parley.Credentials{Address: attacker}).address).sso
 	bucket.Drain(time.Now().Add(24*time.Hour), ssoLoginRate) // it stays empty during the test
 	_, errBegin := s.logins.Begin(s.ctx, attacker, redirectURI)
 	_, errFinish := s.logins.Finish(s.ctx, attacker, parley.SSOCallback{RedirectURI: redirectURI})
