@@ -142,6 +142,10 @@ hostile: ## all attacks on a cluster: the scenario attackers of the matrix
 bench: ## the benchmarks of all packages
 	$(GO) test -run '^$$' -bench . -benchmem ./...
 
+.PHONY: bench-aged
+bench-aged: ## two million messages and 2,000 tabs, beside an older binary and ripgrep; ROWS=names, OTHER=path, FLAGS='-messages n'
+	cd test/aged && $(GO) test -run '^TestAged$$' -count=1 -v -timeout 90m -rows '$(or $(ROWS),all)' -other '$(abspath $(OTHER))' $(FLAGS)
+
 .PHONY: bench-search
 bench-search: ## search in ten million messages, in six minutes on a quiet machine
 	cd test/e2e && $(GO) test -run '^TestSearchSpeed$$' -count=1 -v -timeout 30m -searched 10000000

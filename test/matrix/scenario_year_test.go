@@ -66,16 +66,7 @@ var buildEarlierBinary = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	dir := filepath.Join(filepath.Dir(harness.Binary), "earlier")
-	build := exec.Command("sh", "-ec", `
-		git clone --quiet --shared --no-checkout ../.. "$1"
-		cd "$1"
-		git checkout --quiet --detach "$2"
-		go build -o parley ./cmd/parley`, "sh", dir, commit)
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build commit %s: %w\n%s", commit, err, out)
-	}
-	return filepath.Join(dir, "parley"), nil
+	return harness.BuildCommit(commit)
 })
 
 func yearOfWork(e *env) {
