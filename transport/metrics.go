@@ -17,7 +17,7 @@ func newMetrics(reg prometheus.Registerer) metrics {
 			Name: "parley_connections_accepted_total", Help: "Client connections that were accepted."}),
 		refused: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "parley_connections_refused_total",
-			Help: "Client connections that were closed at once because there were too many."}),
+			Help: "Client connections that were closed because too many were open or waiting for a TLS handshake."}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "parley_connection_panics_total", Help: "Client connections that ended by a panic. Each panic is a bug."}),
 		protocols: prometheus.NewCounterVec(prometheus.CounterOpts{

@@ -29,7 +29,7 @@ type Protocol struct {
 func (s *Server) detectProtocol(ctx context.Context, nc net.Conn, only *Protocol) (*Protocol, net.Conn) {
 	source, err := s.identify(ctx, nc)
 	if secure, ok := nc.(*tls.Conn); ok && err == nil {
-		err = s.handshake(ctx, secure)
+		err = s.handshake(ctx, secure, source)
 	}
 	p := only
 	if p == nil && err == nil {
@@ -65,21 +65,6 @@ func (s *Server) sniff(ctx context.Context, nc net.Conn) (p *Protocol, conn net.
 		nc.SetReadDeadline(time.Time{})
 	}
 	return p, conn, err
-}
-
-// acmeProtocol is the ALPN name with which a certificate authority validates a challenge (RFC 8737).
-const acmeProtocol = "acme-tls/1"
-
-// handshake completes a TLS handshake. It returns io.EOF for an ACME validation, which consists of
-// nothing else and must not reach a gateway.
-func (s *Server) handshake(ctx context.Context, nc *tls.Conn) error {
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.HandshakeTimeout)
-	defer cancel()
-	err := nc.HandshakeContext(ctx)
-	if err == nil && nc.ConnectionState().NegotiatedProtocol == acmeProtocol {
-		return io.EOF
-	}
-	return err
 }
 
 // sniffByPeek identifies the protocol without consuming any bytes.

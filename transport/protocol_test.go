@@ -98,7 +98,7 @@ func overTLS(t *testing.T, cfg transport.Config) (*running, *tls.Config) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return start(t, transport.New(cfg), tls.NewListener(ln, server)), client
+	return start(t, transport.New(cfg), transport.NewTLSListener(ln, server)), client
 }
 
 // TestProtocolTLS: with TLS, the first bytes after the handshake tell the protocol.

@@ -74,6 +74,9 @@ type Server struct {
 
 	invalidHeaders fair.LogLines // rate limit for warnings about PROXY protocol headers
 
+	handshakes        *fair.Turns   // limits the processor time for TLS handshakes
+	refusedHandshakes fair.LogLines // rate limit for warnings about handshakes that got no turn
+
 	mu            sync.Mutex
 	conns         map[net.Conn]Source
 	connsByKey    map[string]int        // number of connections for each Source.QuotaKey
@@ -91,6 +94,7 @@ func New(cfg Config) *Server {
 	s := &Server{
 		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics), invalidHeaders: fair.LogLines{PerMinute: 6},
 		conns: make(map[net.Conn]Source), connsByKey: make(map[string]int), backlogs: make(map[net.Conn]*backlog),
+		handshakes: newHandshakeTurns(), refusedHandshakes: fair.LogLines{PerMinute: 6},
 	}
 	for _, p := range cfg.Protocols {
 		s.longestFirst = max(s.longestFirst, len(p.First))

@@ -4,7 +4,6 @@ package server
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -202,7 +201,7 @@ func (v *server) listenClients() (net.Listener, error) {
 	cfg.GetConfigForClient = v.responder.ConfigForClient
 	// gRPC clients require h2. Browsers and curl know both, and take the first.
 	cfg.NextProtos = []string{"http/1.1", "h2"}
-	return tls.NewListener(ln, cfg), nil
+	return transport.NewTLSListener(ln, cfg), nil
 }
 
 // listenIRC opens the ports for IRC, if there are any.
@@ -219,7 +218,7 @@ func (v *server) listenIRC() (all []net.Listener, err error) {
 			return nil, fmt.Errorf("IRC listener: %w", err)
 		}
 		if port.tls {
-			ln = tls.NewListener(ln, v.clientTLS())
+			ln = transport.NewTLSListener(ln, v.clientTLS())
 		} else {
 			warnPlaintext(v.log, port.addr)
 		}
