@@ -114,8 +114,25 @@ export function setNodes(others) {
 /** Returns the origin of the serving node, and a signal that aborts when another node takes over. */
 export const servingNode = () => ({ origin: serving, replaced: servingAbort.signal });
 
+/** @type {Map<string, number>} a random number for each origin */
+const nodeRanks = new Map();
+
 /** @param {string} origin */
-export const nodeAfter = origin => origins[(origins.indexOf(origin) + 1) % origins.length];
+function rankOfNode(origin) {
+  const rank = nodeRanks.get(origin) ?? Math.random();
+  nodeRanks.set(origin, rank);
+  return rank;
+}
+
+/**
+ * Returns the node to try next. Each tab has an order of its own, so that the tabs of a failed node spread over
+ * all the others.
+ * @param {string} origin
+ */
+export function nodeAfter(origin) {
+  const ring = [...origins].sort((a, b) => rankOfNode(a) - rankOfNode(b));
+  return ring[(ring.indexOf(origin) + 1) % ring.length];
+}
 
 /** @param {string} origin */
 export function useNode(origin) {

@@ -8,6 +8,8 @@ import { Refusal, toError } from './errors.js';
 
 /** A node sends a keep-alive every 4 s. After this silence, the client looks for another node. */
 const SUSPECT_MS = 5500;
+/** If a socket takes this long to open, its address may be dropping packets, and the client checks on the nodes. */
+const SLOW_OPEN_MS = 1000;
 /** After this silence, the socket is dead even if its node is not, as after the device has slept. */
 const DEAD_MS = 30_000;
 /** A connection that has lasted this long resets the backoff. */
@@ -78,6 +80,7 @@ function runSocket(origin, request, onFrame) {
     /** @type {Refusal | undefined} */
     let refusal;
     let silenceTimer = 0;
+    const slowOpen = setTimeout(checkCluster, SLOW_OPEN_MS);
 
     const restartTimer = () => {
       const silentSince = Date.now(); // unlike a timer, the clock goes on while the device sleeps
@@ -85,6 +88,7 @@ function runSocket(origin, request, onFrame) {
       silenceTimer = setInterval(() => Date.now() - silentSince > DEAD_MS ? close() : checkCluster(), SUSPECT_MS);
     };
     const close = () => {
+      clearTimeout(slowOpen);
       clearInterval(silenceTimer);
       replaced.removeEventListener('abort', close);
       socket.onopen = socket.onmessage = socket.onclose = null;
@@ -99,6 +103,7 @@ function runSocket(origin, request, onFrame) {
     socket.onclose = close;
     socket.onopen = () => {
       opened = true;
+      clearTimeout(slowOpen);
       replaced.removeEventListener('abort', close);
       useNode(origin);
       ({ replaced } = servingNode());

@@ -1,3 +1,4 @@
+import { nodeAfter, setNodes } from '../web/api/cluster.js';
 import { watch } from '../web/api/watch.js';
 import { answerWith, id, message, until } from './node.js';
 import { equal, test } from './testing.js';
@@ -35,4 +36,16 @@ test('after the device has slept, the first check of the silent socket resumes t
   equal(sockets[0].onmessage, null, 'the socket is still in use');
   await until(() => sockets[1]?.request);
   equal(sockets[1].request.after, id(2));
+});
+
+test('the next node is a random one, and every node gets its turn', () => {
+  const choices = new Set();
+  for (let n = 0; n < 100; n++) {
+    const others = [`http://a${n}.test`, `http://b${n}.test`];
+    setNodes(others);
+    const next = nodeAfter(others[0]);
+    choices.add(next === others[1]);
+    equal(nodeAfter(nodeAfter(next)), others[0]);
+  }
+  equal(choices.size, 2);
 });
