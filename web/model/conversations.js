@@ -1,18 +1,18 @@
 // The user's conversations, and what is unread in them.
 //
 // The cluster counts unread messages and finds mentions. This module adds what arrives in the watch.
-// Where that is not enough, as after an edit or when a part was read, it asks the cluster again.
+// Where that is not enough, as after a deletion or when a part was read, it asks the cluster again.
 
 import { call, cluster, login, requireMajority } from '../api/cluster.js';
 import { asRefusal } from '../api/errors.js';
 import { coalesce, Signal } from '../lib/async.js';
 import { isRoom } from '../lib/names.js';
-import { conversationOf, isAmendment, isMe, isText, mentionsMe } from './message.js';
+import { amended, conversationOf, isAmendment, isMe, isText, mentionsMe } from './message.js';
 import { prefers } from './profile.js';
 
 /** Read markers and acknowledgements are collected for this long. */
 const REPORT_DELAY_MS = 3000;
-/** Differs between tabs, because an edit makes all tabs of a room ask. */
+/** Differs between tabs, because a deletion can make all tabs of a room ask. */
 const RECOUNT_DELAY_MS = 300 + 700 * Math.random();
 
 /** @type {Map<string, Conversation>} */
@@ -66,8 +66,7 @@ export const shownUnread = conversation =>
  */
 export function isForMe(message) {
   if (message.id <= (conversations.get(conversationOf(message))?.readUpTo ?? '')) return false; // read elsewhere
-  const added = message.attributes?.['added-mentions'];
-  if (added) return mentionsMe({ ...message, attributes: { mentions: added } });
+  if (message.attributes?.['added-mentions']) return addsMentionOfMe(message);
   const isNews = isText(message) || Boolean(message.attributes?.again);
   return isNews && !isMe(message.from) && (mentionsMe(message) || isPersonal(conversationOf(message)));
 }
@@ -149,26 +148,30 @@ export function refreshConversations() {
 /**
  * @param {string} before
  * @param {(listed: Set<string>) => boolean} isEnough
+ * @param {number} [firstSize] limits the first page
  * @returns {Promise<Set<string>>} the names in the loaded pages
  */
-async function loadPages(before, isEnough = () => false) {
+async function loadPages(before, isEnough = () => false, firstSize) {
   const listed = new Set();
   do {
-    const { page, nextBefore } = await loadPage(before);
+    const { page, nextBefore } = await loadPage(before, listed.size ? undefined : firstSize);
     for (const { name } of page) listed.add(name);
     before = nextBefore;
   } while (before && !isEnough(listed));
   return listed;
 }
 
-/** @param {string} before */
-async function loadPage(before) {
+/**
+ * @param {string} before
+ * @param {number} [pageSize]
+ */
+async function loadPage(before, pageSize) {
   const known = new Set(conversations.keys());
   /** @type {Message[]} */
   const arrivals = [];
   arrivalsDuringLoad.add(arrivals);
   /** @type {{conversations?: Conversation[], nextBefore?: string}} */
-  const answer = await call('ListConversations', { user: login.user, before })
+  const answer = await call('ListConversations', { user: login.user, before, pageSize })
     .finally(() => arrivalsDuringLoad.delete(arrivals));
   const page = answer.conversations ?? [];
   for (const conversation of page) {
@@ -209,20 +212,35 @@ export function noteMessage(message) {
   // The message may have moved its conversation to a page that was loaded already, or be the first of a user.
   if (!conversations.has(conversationOf(message))) recountSoon(conversationOf(message));
   count(message);
-  if (isAmendment(message) && canChangeList(message)) recountSoon(conversationOf(message));
   conversationsChanged.emit();
   scheduleReport();
 }
 
 /**
- * Reports whether an edit or a redaction can change a count or a preview. Each tab of each member then asks.
+ * Applies an edit or a redaction to the preview and the counts. Each tab of each member gets it, so the cluster
+ * is asked only if the result depends on messages that the list does not have.
+ * @param {Conversation} conversation
  * @param {Message} change
  */
-function canChangeList(change) {
-  const { unread, last } = conversations.get(conversationOf(change)) ?? {};
-  const isNews = change.attributes?.again || change.attributes?.['added-mentions'];
-  return Boolean(unread || isNews) || !last || last.id === change.attributes?.re;
+function countAmendment(conversation, change) {
+  const { name, last, unread, firstMention, readUpTo = '' } = conversation;
+  const { re = '', again } = change.attributes ?? {};
+  // The edit has the new mentions, but only the message itself says whether it is urgent, and so for everybody.
+  const result = last?.id === re ? amended(last, change) : change;
+  if (result !== change) conversation.last = result;
+  if (change.id <= readUpTo) return;
+  if (change.kind === 'redaction') {
+    if (unread) recountSoon(name);
+  } else if (again || firstMention === re && !mentionsMe(result)) {
+    recountSoon(name);
+  } else if (addsMentionOfMe(change) || re > readUpTo && mentionsMe(result)) {
+    Object.assign(conversation, { unread: unread || 1, mentioned: true, firstMention: firstMention ?? re });
+  }
 }
+
+/** @param {Message} edit */
+const addsMentionOfMe = ({ from, attributes }) =>
+  mentionsMe({ from, attributes: { mentions: attributes?.['added-mentions'] ?? '' } });
 
 /** @param {Message} message */
 function count(message) {
@@ -231,6 +249,7 @@ function count(message) {
   const conversation = conversations.get(name);
   if (!conversation || (conversation.active ?? '') >= message.id) return; // the cluster has counted it
   conversation.active = message.id;
+  if (isAmendment(message)) countAmendment(conversation, message);
   if (!isText(message)) return;
   conversation.last = message;
   if (isMe(message.from) || (conversation.readUpTo ?? '') >= message.id) return;
@@ -259,9 +278,20 @@ function recount() {
     const names = [...stale];
     stale.clear();
     await reportMarkers();
-    await loadPages('', listed => names.every(name => listed.has(name))).catch(asRefusal); // the login has ended
+    await loadPages('', listed => names.every(name => listed.has(name)), pageSizeFor(names))
+      .catch(asRefusal); // the login has ended
   });
   return lastRecount;
+}
+
+/**
+ * Returns the size of the shortest page that should have these conversations. A change moves its conversation to
+ * the top, so that is usually 1.
+ * @param {string[]} names
+ */
+function pageSizeFor(names) {
+  const [oldest] = names.map(name => conversations.get(name)?.active ?? '').sort();
+  return oldest ? [...conversations.values()].filter(({ active = '' }) => active >= oldest).length : undefined;
 }
 
 /* Reading */

@@ -127,16 +127,29 @@ test('a refresh waits for the network, which a device that wakes up does not hav
   equal(countsOf('#ops'), [0, undefined]);
 });
 
-test('a change that can affect no count and no preview causes no request', async () => {
-  noteMessage(message(181));
-  markRead('#ops');
+test('edits, and deletions of what was read, change the preview without a request', async () => {
   answerWith({});
-  noteMessage(annotation(182, 'edit', 3));
+  noteMessage(message(181, { attributes: { urgent: 'true' } }));
+  noteMessage(annotation(182, 'edit', 181, { body: 'better' }));
+  noteMessage(annotation(183, 'edit', 3));
+  equal([conversationNamed('#ops').last.body, ...countsOf('#ops')], ['better', 1, id(181)]);
+  markRead('#ops');
+  noteMessage(annotation(184, 'redaction', 181));
+  equal(conversationNamed('#ops').last.kind, 'redacted');
   await nextUnread('');
-  equal(requestsOf('ListConversations').length, 0);
-  noteMessage(annotation(183, 'redaction', 181));
-  await nextUnread('');
-  equal(requestsOf('ListConversations').length, 1);
+  equal(requestsOf('ListConversations'), []);
+});
+
+test('a change whose effect only the cluster knows loads one conversation', async () => {
+  noteMessage(message(185, mention));
+  const again = { attributes: { again: 'true' } };
+  const changes = [annotation(186, 'edit', 185), annotation(187, 'edit', 3, again), annotation(188, 'redaction', 185)];
+  for (const change of changes) {
+    answerWith({});
+    noteMessage(change);
+    await nextUnread('');
+    equal(requestsOf('ListConversations').map(request => request.pageSize), [1]);
+  }
 });
 
 test('a room that a message has moved past the pages being loaded is not left out', async () => {
@@ -166,10 +179,9 @@ test('mail of somebody on a later page of the list is not taken for anonymous', 
 });
 
 test('an edit that adds a mention to a read message is counted', async () => {
-  const edited = { name: '#ops', active: id(200), readUpTo: id(199), unread: 1, mentioned: true, firstMention: id(3) };
   noteMessage(message(199));
   markRead('#ops');
-  answerWith({ ListConversations: () => ({ conversations: [edited] }) });
+  answerWith({});
   noteMessage(annotation(200, 'edit', 3, { attributes: { 'mentions': 'Mara', 'added-mentions': 'Mara' } }));
   await nextUnread('');
   equal(countsOf('#ops'), [1, id(3)]);
