@@ -118,3 +118,31 @@ func (f *FSM) Get(q parley.Query) (parley.Result, error) {
 	}
 	return r, nil
 }
+
+// SharingKey returns a query without its asker, if the asker is a member of the room and all members currently get
+// the same answer. Otherwise it returns nil. It covers the expensive queries that a [parley.EventUrgent] causes in
+// every client that shows the room.
+func (f *FSM) SharingKey(q parley.Query) parley.Query {
+	switch q := q.(type) {
+	case parley.ListAlerts:
+		if f.hasMember(q.Room, q.By) {
+			q.By = ""
+			return q
+		}
+	case parley.GetReport:
+		// The report of a message that has ended takes its text from the asker's history.
+		state := f.UrgentOutcome(q.ID).State
+		hasEnded := state != "" && state != parley.UrgentOpen
+		if q.ID != 0 && q.SentWith == 0 && !hasEnded && f.hasMember(q.Conversation, q.By) {
+			q.By = ""
+			return q
+		}
+	}
+	return nil
+}
+
+// hasMember reports whether a user is a member of a room. The names need not be valid or case-folded.
+func (f *FSM) hasMember(room, user string) bool {
+	key, _, refusal := f.Audience(room, user)
+	return refusal.Code == parley.CodeOK && isRoom(key)
+}

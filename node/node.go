@@ -79,10 +79,11 @@ type Node struct {
 	noticesIn     *noticeReceiver
 	hub           *watch.Hub
 	push          *push.Sender
-	lists         *fair.CPULimiter // limits the processor time for listing users and rooms
-	overviews     *fair.CPULimiter // limits the processor time for listing conversations and members
-	leaderReads   *readRounds      // finds read indexes while this node is the leader
-	followerReads *readRounds      // asks the leader for read indexes while this node is a follower
+	lists         *fair.CPULimiter                           // limits the processor time for listing users and rooms
+	overviews     *fair.CPULimiter                           // limits the processor time for listing conversations and members
+	sharedQueries fair.Batches[parley.Query, *parley.Result] // the overviews that several members are waiting for
+	leaderReads   *readRounds                                // finds read indexes while this node is the leader
+	followerReads *readRounds                                // asks the leader for read indexes while this node is a follower
 
 	leader        atomic.Pointer[leadership]
 	clientView    atomic.Pointer[leadership] // what the gateways are told; see Leadership

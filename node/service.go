@@ -104,11 +104,36 @@ func (n *Node) get(ctx context.Context, q parley.Query, forward bool) (parley.Re
 	if limiter == nil {
 		return n.fsm.Get(q)
 	}
+	answer := n.fsm.Get
+	if key := n.fsm.SharingKey(q); key != nil {
+		batch := n.sharedQueries.Join(key)
+		defer batch.Close()
+		answer = func(q parley.Query) (parley.Result, error) { return n.getShared(q, batch) }
+	}
 	var r parley.Result
-	if canceled := limiter.Do(ctx, func() { r, err = n.fsm.Get(q) }); canceled != nil {
+	if canceled := limiter.Do(ctx, func() { r, err = answer(q) }); canceled != nil {
 		return parley.Result{}, parley.Errorf(parley.CodeOverloaded, "canceled while other lists were made: %v", canceled)
 	}
 	return r, err
+}
+
+// getShared answers a query with the result of its batch. That is linearizable, because a query joins a batch
+// after its read index has been applied, and before the batch reads the state.
+//
+// A user may leave the room while waiting, so the rights are checked again after the read: both of the user for
+// whom the state was read, and of each one who gets the result.
+func (n *Node) getShared(q parley.Query, batch *fair.Batch[*parley.Result]) (parley.Result, error) {
+	shared := batch.Do(func() *parley.Result {
+		r, err := n.fsm.Get(q)
+		if err != nil || r.Code != parley.CodeOK || n.fsm.SharingKey(q) == nil {
+			return nil
+		}
+		return &r
+	})
+	if shared == nil || n.fsm.SharingKey(q) == nil {
+		return n.fsm.Get(q)
+	}
+	return *shared, nil
 }
 
 // limiterFor returns the limiter of processor time for an expensive query, or nil for a cheap one.
