@@ -109,13 +109,12 @@ func (st *state) outcomeOf(a *alert) parley.Outcome {
 	return parley.Outcome{State: parley.UrgentEnded}
 }
 
-// newAlertReport returns the part of a report that depends only on the alert that stands for it.
-func (st *state) newAlertReport(a *alert, user string) parley.Report {
+// alarmOfAlert returns the part of an alarm that depends only on the alert that stands for it.
+func (st *state) alarmOfAlert(a *alert, user string) parley.Alarm {
 	t := a.series.table
 	room := st.displayName(t.Room, t.Room)
-	return parley.Report{
+	return parley.Alarm{
 		Conversation: room,
-		Outcome:      st.outcomeOf(a),
 		Invited:      st.rooms[t.Room].members[user].role == parley.RoomInvited,
 		Message: &parley.Message{
 			ID:   cmp.Or(a.message(), parley.MessageID(a.Began)),
@@ -132,13 +131,19 @@ func (st *state) newAlertReport(a *alert, user string) parley.Report {
 	}
 }
 
+// alarmOfRoutes returns the alarm of alerts that page, which sel stands for.
+func (st *state) alarmOfRoutes(routes []*route, sel selection, user string) parley.Alarm {
+	alarm := st.alarmOfAlert(&routes[0].newest, user)
+	alarm.Alerts, alarm.Message.Body = summarize(routes)
+	alarm.Selection = sel.encode()
+	return alarm
+}
+
 // reportOfRoutes returns the report of alerts that page, which sel stands for.
 func (st *state) reportOfRoutes(routes []*route, sel selection, user string, now time.Time) parley.Report {
 	newest := &routes[0].newest
 	t := newest.series.table
-	report := st.newAlertReport(newest, user)
-	report.Alerts, report.Message.Body = summarize(routes)
-	report.Selection = sel.encode()
+	report := parley.Report{Alarm: st.alarmOfRoutes(routes, sel, user), Outcome: st.outcomeOf(newest)}
 
 	// The audiences are merged. A report names few people, so the newest routes are enough.
 	routes = routes[:min(len(routes), parley.MaxReportNames)]
@@ -172,25 +177,29 @@ func (st *state) streamReport(t *alertTable, user string, now time.Time) (parley
 	return st.reportOfRoutes(routes, selection{Scope: selectStream, ID: t.ID, View: view}, user, now), true
 }
 
-// streamReports returns the part of [parley.ListUrgent] that is about alerts.
-func (f *FSM) streamReports(user string, now time.Time) (reports []parley.Report) {
-	for _, id := range f.tablesThatNotify(user) {
-		f.mu.RLock() // once for each, because a report visits all members of a room
-		if t := f.st.alerts.tables[id]; t != nil {
-			if report, ok := f.st.streamReport(t, user, now); ok {
-				reports = append(reports, report)
-			}
-		}
-		f.mu.RUnlock()
+// streamAlarm is like streamReport, without the recipients.
+func (st *state) streamAlarm(t *alertTable, user string) (parley.Alarm, bool) {
+	routes, view := st.routesFor(t, user)
+	if len(routes) == 0 {
+		return parley.Alarm{}, false
 	}
-	return reports
+	return st.alarmOfRoutes(routes, selection{Scope: selectStream, ID: t.ID, View: view}, user), true
+}
+
+// streamAlarms returns the part of [parley.ListUrgent] that is about alerts.
+func (f *FSM) streamAlarms(user string) (alarms []parley.Alarm) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	for _, id := range f.st.tablesThatNotify(user) {
+		if alarm, ok := f.st.streamAlarm(f.st.alerts.tables[id], user); ok {
+			alarms = append(alarms, alarm)
+		}
+	}
+	return alarms
 }
 
 // tablesThatNotify returns the IDs of the tables that a user's client lists.
-func (f *FSM) tablesThatNotify(user string) (ids []parley.MessageID) {
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	st := f.st
+func (st *state) tablesThatNotify(user string) (ids []parley.MessageID) {
 	for _, room := range st.joined[user] {
 		for _, t := range st.alerts.byRoom[room] {
 			if routes, _ := st.routesFor(t, user); len(routes) > 0 {
@@ -224,7 +233,8 @@ func (st *state) messageReport(q parley.GetReport, now time.Time) (report parley
 	if routes := routesOf(slices.Values(alerts)); len(routes) > 0 {
 		report = st.reportOfRoutes(routes, sel, q.By, now)
 	} else {
-		report = st.newAlertReport(sortForList(alerts)[0], q.By) // so it is resolved only if all of them are
+		first := sortForList(alerts)[0] // so the report is resolved only if all of them are
+		report = parley.Report{Alarm: st.alarmOfAlert(first, q.By), Outcome: st.outcomeOf(first)}
 		report.Alerts = len(alerts)
 		report.Reachable = report.State == parley.UrgentConfirmed
 	}

@@ -12,17 +12,7 @@ import (
 
 // report returns the report of an urgent message for a user who may see it.
 func (st *state) report(u *urgentMessage, user string, now time.Time) parley.Report {
-	r := parley.Report{
-		Conversation: u.From,
-		Message:      &parley.Message{ID: u.ID, From: u.From, Time: u.Time, Attributes: u.Attributes, Body: u.Excerpt},
-		Outcome:      u.Outcome,
-		Escalated:    u.Escalated,
-	}
-	r.Message.To = st.displayName(u.Sender, u.To)
-	if room := st.rooms[u.To]; room != nil || user == u.Sender {
-		r.Conversation = r.Message.To
-		r.Invited = room != nil && room.members[user].role == parley.RoomInvited
-	}
+	r := parley.Report{Alarm: st.alarmOf(u, user), Outcome: u.Outcome, Escalated: u.Escalated}
 	if u.isOpen() {
 		st.audienceAt(u, now).fillReport(&r, user)
 	} else {
@@ -178,69 +168,6 @@ func (f *FSM) previewReport(q parley.PreviewReport) parley.Result {
 		report.EscalatesAfter = report.EscalatesAt.Sub(now)
 	}
 	return parley.Result{Reports: []parley.Report{report}}
-}
-
-func (f *FSM) listUrgent(q parley.ListUrgent) parley.Result {
-	user, _, rep := foldName(q.User, parley.CodeNoSuchUser)
-	if rep.refused() {
-		return rep.result()
-	}
-	now := f.cfg.Now()
-	f.mu.RLock()
-	box := f.st.directory.get(user)
-	if box == nil {
-		f.mu.RUnlock()
-		return parley.Result{Code: parley.CodeNoSuchUser}
-	}
-	result := parley.Result{Incarnation: box.incarnation}
-	f.mu.RUnlock()
-	var waiting []*urgentMessage
-	for st, u := range f.eachOpenUrgent() {
-		if st.waitsFor(u, user, now) {
-			waiting = append(waiting, u)
-		}
-	}
-	for _, chosen := range chooseListed(waiting, (*urgentMessage).sender) { // needs no lock, because no sender changes
-		f.mu.RLock()
-		// The state may have changed while it was not locked.
-		if u := f.st.openUrgentMessage(chosen.ID); u != nil && f.st.waitsFor(u, user, now) {
-			result.Reports = append(result.Reports, f.st.report(u, user, now))
-		}
-		f.mu.RUnlock()
-	}
-	result.Reports = append(result.Reports, f.streamReports(user, now)...)
-	return result
-}
-
-// waitsFor reports whether an open urgent message of somebody else notifies a user.
-func (st *state) waitsFor(u *urgentMessage, user string, now time.Time) bool {
-	// Most messages are for other users and rooms, which is quick to tell.
-	concerns := u.To == user || isRoom(u.To) && st.rooms[u.To].members[user].role >= parley.RoomInvited
-	return concerns && u.Sender != user && st.audienceAt(u, now).notifies(user)
-}
-
-// chooseListed returns at most [parley.MaxListedUrgent] items of a list, in the same order. The people behind
-// them take turns, so that a few cannot crowd out the others.
-func chooseListed[T any](all []T, personOf func(T) string) (chosen []T) {
-	if len(all) <= parley.MaxListedUrgent {
-		return all
-	}
-	var rounds [][]int // rounds[0] has the index of each person's first item, and so on
-	seen := make(map[string]int)
-	for i, item := range all {
-		round := seen[personOf(item)]
-		seen[personOf(item)]++
-		if round == len(rounds) {
-			rounds = append(rounds, nil)
-		}
-		rounds[round] = append(rounds[round], i)
-	}
-	indexes := slices.Concat(rounds...)[:parley.MaxListedUrgent]
-	slices.Sort(indexes)
-	for _, i := range indexes {
-		chosen = append(chosen, all[i])
-	}
-	return chosen
 }
 
 // eachOpenUrgent yields the open urgent messages, oldest first. It holds the state's lock while it yields,

@@ -60,20 +60,27 @@ func (s *script) reports(q parley.Query) string {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	if len(result.Reports) == 0 {
+	if len(result.Reports)+len(result.Alarms) == 0 {
 		return s.result(result)
 	}
 	var out strings.Builder
+	for _, a := range result.Alarms {
+		out.WriteString(describeAlarm(a) + "waits\n")
+	}
 	for _, r := range result.Reports {
-		if m := r.Message; m != nil {
-			fmt.Fprintf(&out, "%s <%s> %q: ", r.Conversation, m.From, m.Body)
-		}
-		if r.Invited {
-			out.WriteString("(invited) ")
-		}
-		out.WriteString(r.Text(time.UTC) + "\n")
+		out.WriteString(describeAlarm(r.Alarm) + r.Text(time.UTC) + "\n")
 	}
 	return out.String()
+}
+
+func describeAlarm(a parley.Alarm) (text string) {
+	if m := a.Message; m != nil {
+		text = fmt.Sprintf("%s <%s> %q: ", a.Conversation, m.From, m.Body)
+	}
+	if a.Invited {
+		text += "(invited) "
+	}
+	return text
 }
 
 // must executes lines of a script, each of which must succeed.
@@ -338,10 +345,10 @@ func TestFewSendersCannotCrowdOutAnUrgentMessage(t *testing.T) {
 		}
 	}
 	s.must("as admin pushhosts ntfy.test", "by ann urgent Ann #ops down")
-	reports := s.f.listUrgent(parley.ListUrgent{User: "bob"}).Reports
+	alarms := s.f.listUrgent(parley.ListUrgent{User: "bob"}).Alarms
 	var senders strings.Builder
-	for _, r := range reports {
-		senders.WriteString(r.Message.From)
+	for _, a := range alarms {
+		senders.WriteString(a.Message.From)
 	}
 	want := strings.Repeat("x", 17) + strings.Repeat("y", 16) + strings.Repeat("z", 16) + "Ann"
 	if senders.String() != want {

@@ -41,9 +41,9 @@ func (s *script) alert(r parley.Request, w []string) (output string, ok bool) {
 		return s.listAlerts(w[1], w[2]), true
 	case "stream": // arguments: USER...; prints what notifies each of them
 		for _, user := range w[1:] {
-			for _, report := range s.f.streamReports(user, s.l.now) {
-				s.seen[user] = report.Selection
-				output += user + ": " + report.Message.Body + "\n"
+			for _, alarm := range s.f.streamAlarms(user) {
+				s.seen[user] = alarm.Selection
+				output += user + ": " + alarm.Message.Body + "\n"
 			}
 		}
 		return output, true

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"reflect"
 	"slices"
 	"testing"
 
@@ -67,7 +68,7 @@ func TestTypingReachesOtherNodes(t *testing.T) {
 			t.Fatal(err)
 		}
 		if m.Event != nil {
-			if want := (parley.Event{Kind: parley.EventTyping, Conversation: "Ann", By: "Ann"}); *m.Event != want {
+			if want := (parley.Event{Kind: parley.EventTyping, Conversation: "Ann", By: "Ann"}); !reflect.DeepEqual(m.Event, &want) {
 				t.Errorf("%+v, want %+v", m.Event, want)
 			}
 			return

@@ -239,7 +239,7 @@ function onEvent(event) {
     default: {
       const isLarge = (roomNamed(event.conversation)?.members.length ?? 0) > MAX_MEMBERS_FOR_EVENTS;
       if (event.kind === 'settings' || !isLarge) addEventToTimeline(event);
-      if (event.kind === 'room-deleted' || event.user === login.user) reloadUrgent();
+      if (['room-deleted', 'settings'].includes(event.kind) || event.user === login.user) reloadUrgent();
       return noteRoomEvent(event);
     }
   }

@@ -90,6 +90,8 @@ interface WatchEvent {
   topicChanged?: boolean;
   /** An event "urgent" without it is about the alerts of the room. */
   messageId?: string;
+  alarms?: Alarm[];
+  alarmsOmitted?: boolean;
 }
 
 interface Token {
@@ -99,19 +101,22 @@ interface Token {
   urgent?: boolean;
 }
 
-/** parley.v1.Report. A preview has no message. */
-interface UrgentReport {
+interface Alarm {
   conversation: string;
   message: Message;
+  invited?: boolean;
+  /** Only for a webhook: how many alerts it is about, and while they page, what confirms them. */
+  alerts?: number;
+  selection?: string;
+}
+
+/** parley.v1.Report. A preview has no message. */
+interface UrgentReport extends Alarm {
   state?: 'open' | 'confirmed' | 'canceled' | 'resolved' | 'unconfirmed' | 'ended';
   text: string;
   recipients?: { user: string, status: string }[];
   reachable?: boolean;
   escalated?: boolean;
-  invited?: boolean;
-  /** Only for a webhook: how many alerts it is about, and while it is open, what confirms them. */
-  alerts?: number;
-  selection?: string;
 }
 
 /** parley.v1.ListAlertsResponse. In the model, alerts is absent only if the web client has not asked for them. */

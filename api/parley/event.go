@@ -25,6 +25,12 @@ type Event struct {
 	Comment      string       `cbor:",omitzero"` // EventRole: why the user has left or was removed; see [SetRole]
 	Message      MessageID    `cbor:",omitzero"` // EventUrgent: the urgent message, or 0 for the alerts of the room
 
+	// Alarms is what waits for the watching user when an EventUrgent is delivered. In the answer to
+	// [ListUrgent], it replaces the alarm of Message or, if that is 0, those of all webhooks of the room.
+	Alarms []Alarm `cbor:",omitzero"`
+	// AlarmsOmitted says that the room has too many different alerts for an event. Use [ListUrgent] instead.
+	AlarmsOmitted bool `cbor:",omitzero"`
+
 	// Previous is the ID of the room's previous event, as in Result.LastEvent. With it, readers that
 	// share one view of a room can tell whether they have missed an event. Only a node's own gateways
 	// get it: no protocol carries it.
@@ -47,8 +53,9 @@ const (
 	// EventProfile reports that the watching user's [Profile] has changed. Read it with [GetProfile].
 	EventProfile EventKind = "profile"
 	// EventUrgent reports that an urgent message was sent or has ended, or that its [Report] may have changed.
-	// It goes to the readers of the conversation, and to the invited users whom the message names. Read
-	// [GetReport] or [ListUrgent] again. After EventRoomDeleted, the room's messages have ended without it.
+	// It goes to the readers of the conversation, and to the invited users whom the message names. It has the
+	// user's Alarms; read [GetReport] for the rest. After EventRoomDeleted, the room's messages have ended
+	// without it.
 	EventUrgent EventKind = "urgent"
 	// EventTyping reports that another user is typing; see [Presence]. It comes at most every 2 seconds
 	// for a user and a conversation, and may be dropped. No event says that the user has stopped, so

@@ -348,7 +348,8 @@ type Result struct {
 	Advice     string      // Status: tells people if another node would be a much better leader
 
 	Conversations []Conversation // Conversations
-	Reports       []Report       // GetReport, PreviewReport, ListUrgent
+	Reports       []Report       // GetReport, PreviewReport
+	Alarms        []Alarm        // ListUrgent
 	Alerts        *AlertList     // ListAlerts
 	Profile       *Profile       // GetProfile
 	Test          *DeviceTest    // TestDevice

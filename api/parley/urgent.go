@@ -44,13 +44,34 @@ func (o Outcome) String() string {
 	return ""
 }
 
+// Alarm is an urgent message, or some alerts of one webhook, as a client shows and confirms it. Unlike a
+// [Report], it says nothing about the recipients, so its cost does not depend on the size of the room.
+type Alarm struct {
+	Conversation string   // the room, or the other user of direct messages
+	Message      *Message // with the latest text, cut after 200 bytes
+	Invited      bool     // the asker is only invited to the room, and must join it to read more
+
+	Alerts    int            `cbor:",omitzero"` // only for a webhook: how many alerts it is about
+	Selection AlertSelection `cbor:",omitzero"` // of those alerts, while they page
+}
+
+// Confirmation returns the command with which a user confirms what the alarm is about.
+func (a *Alarm) Confirmation(user string) Command {
+	if a.Selection != "" {
+		return ConfirmAlerts{Room: a.Conversation, Selection: a.Selection}
+	}
+	return Confirmation(user, a.Conversation, a.Message.ID)
+}
+
 // Report says whom an urgent message has reached, whom not, and why. [Report.Text] words it. It says
 // something only about members of the conversation and users who are invited to it.
+//
+// The report of a webhook is open while any of its alerts pages, and then counts only those. It has no
+// recipients afterwards, and can open again.
 type Report struct {
-	Conversation string // the room, or the other user of direct messages
-	// Message has the latest text, cut after 200 bytes. It is nil in a preview. The report keeps the text
-	// while the message is open. Afterwards, the body is "" unless the asker can read it in [History].
-	Message *Message
+	// Alarm is what the report is about. Its Message is nil in a preview. Once the message has ended, its
+	// body is "" unless the asker can read it in [History].
+	Alarm
 	Outcome
 
 	Recipients []Recipient             // at most [MaxReportNames]: those who were named, then those who were not reached
@@ -62,23 +83,9 @@ type Report struct {
 
 	Escalated   bool      // it was meant for some members, and now goes to all
 	EscalatesAt time.Time // when it will escalate unless it ends before; zero if it will not
-	Invited     bool      // the asker is only invited to the room, and must join it to read more
 
 	// EscalatesAfter is set only in a preview: the time from the message to EscalatesAt.
 	EscalatesAfter time.Duration `cbor:",omitzero"`
-
-	// Alerts is set only for a webhook: how many alerts the report is about. Such a report is open while any
-	// of them pages, and then counts only those. It has no recipients afterwards, and can open again.
-	Alerts    int            `cbor:",omitzero"`
-	Selection AlertSelection `cbor:",omitzero"` // of those alerts, while the report is open
-}
-
-// Confirmation returns the command with which a user confirms what the report is about.
-func (r *Report) Confirmation(user string) Command {
-	if r.Selection != "" {
-		return ConfirmAlerts{Room: r.Conversation, Selection: r.Selection}
-	}
-	return Confirmation(user, r.Conversation, r.Message.ID)
 }
 
 // MaxReportNames is how many recipients a [Report] names. It only counts the others.
@@ -162,13 +169,13 @@ type PreviewReport struct {
 
 // ListUrgent asks for the open urgent messages of others that are currently meant for a user, who has not
 // muted them. It returns at most [MaxListedUrgent], oldest first. If there are more, their senders take
-// turns. Up to as many reports of webhooks follow, one for each. Their messages sum up the alerts, as in
-// "DiskFull on db-1, and 7 more", and have the ID of the newest. [EventUrgent] says when to ask again.
+// turns. Up to as many alarms of webhooks follow, one for each. Their messages sum up the alerts, as in
+// "DiskFull on db-1, and 7 more", and have the ID of the newest. [EventUrgent] reports the changes.
 //
-// Result: [CodeOK] with Reports and Incarnation, [CodeNoSuchUser].
+// Result: [CodeOK] with Alarms and Incarnation, [CodeNoSuchUser].
 type ListUrgent struct{ User string }
 
-// MaxListedUrgent is the maximum number of reports that [ListUrgent] returns of people, and of webhooks.
+// MaxListedUrgent is the maximum number of alarms that [ListUrgent] returns of people, and of webhooks.
 const MaxListedUrgent = 50
 
 func (GetReport) query()     {}

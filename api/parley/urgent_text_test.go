@@ -12,7 +12,7 @@ var failingSince = time.Date(2026, time.March, 4, 3, 12, 0, 0, time.UTC)
 // reportOf returns the report of an open message.
 func reportOf(recipients ...parley.Recipient) parley.Report {
 	r := parley.Report{
-		Message:    &parley.Message{},
+		Alarm:      parley.Alarm{Message: &parley.Message{}},
 		Outcome:    parley.Outcome{State: parley.UrgentOpen},
 		Recipients: recipients,
 		Counts:     make(map[parley.RecipientStatus]int),

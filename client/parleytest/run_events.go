@@ -2,6 +2,7 @@ package parleytest
 
 import (
 	"context"
+	"reflect"
 	"strconv"
 	"sync"
 	"time"
@@ -32,7 +33,7 @@ func (w *watcher) wantsEvent(want parley.Event) parley.MessageID {
 	if m.Event != nil {
 		want.Previous = m.Event.Previous // not every Service has it
 	}
-	if m.Event == nil || *m.Event != want || m.Time.IsZero() || inLog != (m.ID != 0) {
+	if !reflect.DeepEqual(m.Event, &want) || m.Time.IsZero() || inLog != (m.ID != 0) {
 		w.s.Fatalf("%s is shown %+v with the event %+v, want %+v", w.user, m, m.Event, want)
 	}
 	return m.ID
@@ -196,10 +197,10 @@ func checkWatchTyping(s *suite) {
 
 	defer s.keepTyping(bob, ann)()
 	m := member.next()
-	for m.Event != nil && *m.Event == inRoom { // repeated before it was stopped
+	for reflect.DeepEqual(m.Event, &inRoom) { // repeated before it was stopped
 		m = member.next()
 	}
-	if want := (parley.Event{Kind: parley.EventTyping, Conversation: ann, By: ann}); m.Event == nil || *m.Event != want {
+	if want := (parley.Event{Kind: parley.EventTyping, Conversation: ann, By: ann}); !reflect.DeepEqual(m.Event, &want) {
 		s.Fatalf("%s is shown %+v with the event %+v, want %+v", bob, m, m.Event, want)
 	}
 	owner.wantsNothing()

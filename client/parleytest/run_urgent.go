@@ -47,7 +47,7 @@ func checkNoReports(s *suite) {
 			s.Errorf("the report of %v: %+v", id, r)
 		}
 	}
-	if r := s.get(parley.ListUrgent{User: ann}); r.Code != parley.CodeOK || len(r.Reports) > 0 {
+	if r := s.get(parley.ListUrgent{User: ann}); r.Code != parley.CodeOK || len(r.Alarms) > 0 {
 		s.Errorf("the urgent messages for %s: %+v", ann, r)
 	}
 	s.checkCode(s.get(parley.ListUrgent{User: s.name("nobody")}), parley.CodeNoSuchUser, "the urgent messages for nobody")

@@ -67,6 +67,9 @@ func (v *watch) next() (m parley.Message, ok bool, err error) {
 			}
 		}
 	}
+	if ok && m.Event != nil && m.Event.Kind == parley.EventUrgent {
+		m.Event = v.state.WithAlarms(m.Event, v.key, v.incarnation)
+	}
 	return m, ok, err
 }
 

@@ -16,7 +16,7 @@ const Cooldown = 10 * time.Second
 // another when more of its alerts page. The zero value is ready, and safe for concurrent use.
 type Tracker struct {
 	mu     sync.Mutex
-	alarms map[source]*alarm
+	alarms map[source]*tracked
 }
 
 // source is either a person's message, or a webhook of a room.
@@ -25,55 +25,56 @@ type source struct {
 	room, webhook string
 }
 
-func sourceOf(r *parley.Report) source {
-	if r.Alerts > 0 {
-		return source{room: r.Conversation, webhook: r.Message.Attributes.Get(parley.AttrHook)}
+func sourceOf(alarm *parley.Alarm) source {
+	if alarm.Alerts > 0 {
+		return source{room: alarm.Conversation, webhook: alarm.Message.Attributes.Get(parley.AttrHook)}
 	}
-	return source{message: r.Message.ID}
+	return source{message: alarm.Message.ID}
 }
 
-type alarm struct {
-	shown, latest *parley.Report // nil if the source has stopped paging since
+// tracked is what a Tracker knows about one source.
+type tracked struct {
+	shown, latest *parley.Alarm // nil if the source has stopped paging since
 	shownAt       time.Time
 	due           bool // the user has not been told of something that pages
 }
 
-// Update takes the answer to a [parley.ListUrgent], and returns the reports to show now. If deferred is
+// Update takes the answer to a [parley.ListUrgent], and returns the alarms to show now. If deferred is
 // true, the cooldown holds back another one, and the caller must ask again soon.
-func (t *Tracker) Update(reports []parley.Report, now time.Time) (show []parley.Report, deferred bool) {
+func (t *Tracker) Update(waiting []parley.Alarm, now time.Time) (show []parley.Alarm, deferred bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	current := make(map[source]*alarm)
-	for _, r := range reports {
-		a := t.alarms[sourceOf(&r)]
+	current := make(map[source]*tracked)
+	for _, alarm := range waiting {
+		a := t.alarms[sourceOf(&alarm)]
 		if a == nil {
-			a = new(alarm)
+			a = new(tracked)
 		}
-		current[sourceOf(&r)] = a
-		a.due = a.due || a.latest == nil || hasNews(&r, a.latest)
-		a.latest = &r
+		current[sourceOf(&alarm)] = a
+		a.due = a.due || a.latest == nil || hasNews(&alarm, a.latest)
+		a.latest = &alarm
 		if a.due && now.Sub(a.shownAt) >= Cooldown {
-			a.shown, a.shownAt, a.due = &r, now, false
-			show = append(show, r)
+			a.shown, a.shownAt, a.due = &alarm, now, false
+			show = append(show, alarm)
 		}
 		deferred = deferred || a.due
 	}
 	for s, a := range t.alarms { // the cooldown outlasts the alerts, or one that comes and goes would evade it
 		if current[s] == nil && s.webhook != "" && now.Sub(a.shownAt) < Cooldown {
-			current[s] = &alarm{shownAt: a.shownAt}
+			current[s] = &tracked{shownAt: a.shownAt}
 		}
 	}
 	t.alarms = current
 	return show, deferred
 }
 
-// hasNews reports whether a report counts an alert that the one before it did not. That can be an
+// hasNews reports whether an alarm counts an alert that the one before it did not. That can be an
 // older alert, which has escalated or lost its confirmation just as the newest has ended.
-func hasNews(r, before *parley.Report) bool {
-	if r.Alerts == before.Alerts {
-		return r.Message.ID != before.Message.ID
+func hasNews(alarm, before *parley.Alarm) bool {
+	if alarm.Alerts == before.Alerts {
+		return alarm.Message.ID != before.Message.ID
 	}
-	return r.Alerts > before.Alerts || r.Message.ID > before.Message.ID
+	return alarm.Alerts > before.Alerts || alarm.Message.ID > before.Message.ID
 }
 
 // ShownMessage returns an open urgent message as its alarm has shown it, or nil if there is no such alarm.
@@ -88,23 +89,23 @@ func (t *Tracker) ShownMessage(id parley.MessageID) *parley.Message {
 	return nil
 }
 
-// AsShown returns the report as its last alarm has shown it, or r itself if it has had none. Confirming that
+// AsShown returns an alarm as it was last shown, or the alarm itself if it never was. Confirming that
 // one leaves out the alerts of which the user has not been told.
-func (t *Tracker) AsShown(r *parley.Report) *parley.Report {
+func (t *Tracker) AsShown(alarm *parley.Alarm) *parley.Alarm {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if a := t.alarms[sourceOf(r)]; a != nil && a.shown != nil {
+	if a := t.alarms[sourceOf(alarm)]; a != nil && a.shown != nil {
 		return a.shown
 	}
-	return r
+	return alarm
 }
 
-// Rearm makes the next Update show at once what still pages of the webhook that r is about. Call it after an
-// attempt to confirm r. It does nothing for a person's message.
-func (t *Tracker) Rearm(r *parley.Report) {
+// Rearm makes the next Update show at once what still pages of the webhook that an alarm is about. Call it after an
+// attempt to confirm that alarm. It does nothing for a person's message.
+func (t *Tracker) Rearm(alarm *parley.Alarm) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if r.Alerts > 0 {
-		delete(t.alarms, sourceOf(r))
+	if alarm.Alerts > 0 {
+		delete(t.alarms, sourceOf(alarm))
 	}
 }

@@ -28,15 +28,15 @@ func TestStormRaisesOneAlarmInEachCooldown(t *testing.T) {
 		{"it stays", 60, 10, 1, true, false, 1},
 		{"it ends as an older one escalates", 70, 5, 1, true, false, 1},
 	} {
-		var reports []parley.Report
+		var waiting []parley.Alarm
 		if step.alerts > 0 {
-			reports = []parley.Report{{Alerts: step.alerts, Message: &parley.Message{ID: step.newest, Attributes: "hook=1\n"}}}
+			waiting = []parley.Alarm{{Alerts: step.alerts, Message: &parley.Message{ID: step.newest, Attributes: "hook=1\n"}}}
 		}
-		show, deferred := tracker.Update(reports, time.Unix(step.second, 0))
+		show, deferred := tracker.Update(waiting, time.Unix(step.second, 0))
 		if (len(show) > 0) != step.shows || deferred != step.deferred {
 			t.Errorf("%s: %d alarms, deferred %t", step.what, len(show), deferred)
 		}
-		if step.alerts > 0 && tracker.AsShown(&reports[0]).Alerts != step.confirms {
+		if step.alerts > 0 && tracker.AsShown(&waiting[0]).Alerts != step.confirms {
 			t.Errorf("%s: a confirmation does not cover %d alerts", step.what, step.confirms)
 		}
 	}

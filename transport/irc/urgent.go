@@ -29,10 +29,10 @@ func (c *conn) confirm(to string) line {
 	case found.Reports[0].State != parley.UrgentOpen:
 		return c.numeric("NOTICE", "No urgent message waits in "+to+". The last one: "+found.Reports[0].Outcome.String()+".")
 	}
-	report := c.mail.alarm.raised.AsShown(&found.Reports[0])
-	m := report.Message
-	r, err := c.do(report.Confirmation(c.nick))
-	c.mail.alarm.raised.Rearm(report)
+	shown := c.mail.alarm.raised.AsShown(&found.Reports[0].Alarm)
+	m := shown.Message
+	r, err := c.do(shown.Confirmation(c.nick))
+	c.mail.alarm.raised.Rearm(shown)
 	c.mail.checkUrgent()
 	switch {
 	case parley.ReasonOf(err) == parley.ReasonUrgentMessageEnded:
@@ -110,18 +110,18 @@ func (m *mailWatcher) raiseAlarms() {
 	if err != nil {
 		return
 	}
-	reports, deferred := m.alarm.raised.Update(r.Reports, time.Now())
+	due, deferred := m.alarm.raised.Update(r.Alarms, time.Now())
 	if deferred {
 		m.checkUrgent()
 	}
-	for _, report := range reports {
-		urgent := report.Message
+	for _, a := range due {
+		urgent := a.Message
 		from := nickOf(urgent.From)
-		if strings.HasPrefix(report.Conversation, "#") && urgent.From != report.Conversation {
-			from += " in " + report.Conversation
+		if strings.HasPrefix(a.Conversation, "#") && urgent.From != a.Conversation {
+			from += " in " + a.Conversation
 		}
 		c.send(c.numeric("NOTICE", c.currentNick()+": urgent, from "+from+": "+stripLineBreaks(urgent.Body)))
-		c.send(c.numeric("NOTICE", "To take it: /msg "+report.Conversation+" "+confirmWord))
+		c.send(c.numeric("NOTICE", "To take it: /msg "+a.Conversation+" "+confirmWord))
 	}
 }
 

@@ -181,7 +181,7 @@ func (a *adapter) Get(ctx context.Context, q parley.Query) (result parley.Result
 	case parley.ListUrgent:
 		var out *parleyv1.ListUrgentResponse
 		out, err = a.stub.ListUrgent(ctx, &parleyv1.ListUrgentRequest{User: q.User})
-		result.Reports = make([]parley.Report, len(out.GetReports())) // the suite only counts them
+		result.Alarms = make([]parley.Alarm, len(out.GetAlarms())) // the suite only counts them
 	case parley.Search:
 		var out *parleyv1.SearchResponse
 		out, err = a.stub.Search(ctx, &parleyv1.SearchRequest{Query: "from:" + q.From, By: q.By, Before: fromMessageID(q.Before)})

@@ -45,6 +45,7 @@ func toEvent(m parley.Message) *parleyv1.Event {
 	out := &parleyv1.Event{
 		Time: timestamppb.New(m.Time), Kind: string(e.Kind), Conversation: e.Conversation, By: e.By,
 		User: e.User, Role: roomRoles[e.Role], PreviousRole: roomRoles[e.PreviousRole],
+		Alarms: toAlarms(e.Alarms), AlarmsOmitted: e.AlarmsOmitted,
 	}
 	if m.ID != 0 {
 		out.Id = m.ID.String()

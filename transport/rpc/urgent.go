@@ -35,11 +35,20 @@ func (c *chat) ListUrgent(ctx context.Context, in *parleyv1.ListUrgentRequest) (
 	if err != nil {
 		return nil, err
 	}
-	out := &parleyv1.ListUrgentResponse{}
-	for _, report := range r.Reports {
-		out.Reports = append(out.Reports, toReport(&report, zoneOf(in.GetUtcOffsetMinutes())))
+	return &parleyv1.ListUrgentResponse{Alarms: toAlarms(r.Alarms)}, nil
+}
+
+func toAlarms(alarms []parley.Alarm) (out []*parleyv1.Alarm) {
+	for _, a := range alarms {
+		out = append(out, &parleyv1.Alarm{
+			Conversation: a.Conversation,
+			Message:      toMessage(*a.Message),
+			Invited:      a.Invited,
+			Alerts:       uint32(a.Alerts),
+			Selection:    string(a.Selection),
+		})
 	}
-	return out, nil
+	return out
 }
 
 func toReport(r *parley.Report, zone *time.Location) *parleyv1.Report {

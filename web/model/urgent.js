@@ -1,5 +1,5 @@
 // Urgent messages and alerts: which ones wait for the user, whom each has reached, and what fires in the open
-// room. The cluster words the reports, and the event "urgent" says when something has changed.
+// room. The cluster words the reports, and the event "urgent" brings the alarms that have changed.
 
 import { call, command, login } from '../api/cluster.js';
 import { asRefusal } from '../api/errors.js';
@@ -12,9 +12,15 @@ const RELOAD_INTERVAL_MS = 500;
 const MAX_CACHED_REPORTS = 500;
 /** During a storm of alerts, at most this many reports are loaded again in each interval. */
 const MAX_REFRESHED_REPORTS = 3;
+/** ListUrgent may have left out some alarms if it returns this many. */
+const MAX_LISTED_ALARMS = 50;
 
-/** @type {UrgentReport[]} */
+/** @typedef {Pick<WatchEvent, 'conversation' | 'messageId' | 'alarms' | 'alarmsOmitted'>} UrgentEvent */
+
+/** @type {Alarm[]} */
 let waitingForMe = [];
+/** @type {UrgentEvent[] | undefined} while the list is being loaded, the events that its answer may predate */
+let eventsDuringLoad;
 /** @type {Map<string, {conversation: string, report?: UrgentReport}>} by the ID of the message */
 const reports = new Map();
 /** @type {Set<string>} the messages of webhooks whose reports may have changed; the first has waited longest */
@@ -28,7 +34,7 @@ export const urgentChanged = new Signal();
 
 const readerFields = () => ({ by: login.user, utcOffsetMinutes: -new Date().getTimezoneOffset() });
 
-/** Returns what waits for the user: people's urgent messages, oldest first, and then one report for each webhook. */
+/** Returns what waits for the user: people's urgent messages, oldest first, and then one alarm for each webhook. */
 export const urgentForMe = () => waitingForMe;
 
 /** @param {string} messageId */
@@ -96,14 +102,49 @@ export const needsSecondLook = ({ reachable, escalated, recipients = [] }) =>
 
 /**
  * Takes note that an urgent message has changed, or without a messageId, the alerts of a room.
- * @param {{conversation: string, messageId?: string}} event
+ * @param {UrgentEvent} event
  */
-export function noteUrgentEvent({ conversation, messageId }) {
-  reloadSoon(LIST);
-  if (messageId) {
-    if (reports.has(messageId)) reloadSoon(messageId);
+export function noteUrgentEvent(event) {
+  const { conversation, messageId } = event;
+  const before = waitingForMe;
+  eventsDuringLoad?.push(event);
+  updateAlarms(event);
+  if (!messageId) noteAlertsChanged(conversation);
+  else if (reports.has(messageId)) reloadSoon(messageId);
+  // An alarm begins and ends at once. The other changes are drawn in rounds, because a storm has hundreds a second.
+  if (before.length !== waitingForMe.length) urgentChanged.emit();
+  else reloadSoon(REDRAW);
+}
+
+/**
+ * Replaces the alarms that an event is about. Those that stay keep their places, so that no button moves.
+ * @param {UrgentEvent} event
+ */
+function updateAlarms({ conversation, messageId, alarms = [], alarmsOmitted }) {
+  if (alarmsOmitted || waitingForMe.length >= MAX_LISTED_ALARMS) {
+    reloadSoon(LIST);
     return;
   }
+  const current = new Map(alarms.map(alarm => [alarmKey(alarm), alarm]));
+  /** @param {Alarm} alarm */
+  const isCovered = alarm =>
+    alarm.alerts ? !messageId && alarm.conversation === conversation : alarm.message.id === messageId;
+  const kept = waitingForMe.flatMap(alarm => isCovered(alarm) ? current.get(alarmKey(alarm)) ?? [] : alarm);
+  const all = [...new Set([...kept, ...alarms])];
+  const ofPeople = all.filter(alarm => !alarm.alerts).sort((a, b) => a.message.id < b.message.id ? -1 : 1);
+  waitingForMe = [...ofPeople, ...all.filter(alarm => alarm.alerts)];
+}
+
+/**
+ * Identifies an alarm. That of a webhook stays the same while its alerts change, so that a storm does not restart
+ * the sound with each of them.
+ * @param {Alarm} alarm
+ */
+export const alarmKey = ({ conversation, message, alerts }) =>
+  `alarm ${conversation} ${alerts ? message.attributes?.hook : message.id}`;
+
+/** @param {string} conversation */
+function noteAlertsChanged(conversation) {
   if (conversation === followed.room) reloadSoon(ALERTS);
   for (const [id, cached] of reports) {
     // A report that is missing may be on its way, and already out of date.
@@ -150,7 +191,8 @@ export async function confirmAlerts(key, request) {
     await command('ConfirmAlerts', request, { withoutMajority: 'wait' });
   } finally {
     // Until the result is loaded, the button must not offer the same again.
-    noteUrgentEvent({ conversation: request.room });
+    reloadSoon(LIST);
+    noteAlertsChanged(request.room);
     if (reports.has(key)) reloadSoon(key);
     answered.push(key);
   }
@@ -163,6 +205,8 @@ export const isConfirming = key => confirming.has(key);
 
 /** Stands for the list of urgentForMe among the IDs of stale reports, as ALERTS does for the followed alerts. */
 const LIST = '';
+/** Asks for a round without loading anything, because no report has this ID. */
+const REDRAW = 'redraw';
 /** @type {Set<string>} */
 const stale = new Set();
 /** @type {string[]} the keys in confirming whose results the next round loads */
@@ -222,8 +266,13 @@ async function fetchAlerts(room, pages) {
 const ignoreRefusal = error => void asRefusal(error);
 
 async function loadList() {
-  const { utcOffsetMinutes } = readerFields();
-  waitingForMe = (await call('ListUrgent', { user: login.user, utcOffsetMinutes })).reports ?? [];
+  eventsDuringLoad = [];
+  try {
+    waitingForMe = (await call('ListUrgent', { user: login.user })).alarms ?? [];
+    eventsDuringLoad.forEach(updateAlarms);
+  } finally {
+    eventsDuringLoad = undefined;
+  }
 }
 
 /**

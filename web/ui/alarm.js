@@ -5,7 +5,7 @@ import { ALERTS, isRoom, toHash } from '../lib/names.js';
 import { load, save } from '../lib/storage.js';
 import { authorText, summaryOf } from '../model/message.js';
 import {
-  confirmAlerts, confirmUrgent, isConfirming, pendingConfirmation, urgentChanged, urgentForMe,
+  alarmKey, confirmAlerts, confirmUrgent, isConfirming, pendingConfirmation, urgentChanged, urgentForMe,
 } from '../model/urgent.js';
 import { closeAdministration } from './administration.js';
 import { $, drawRows, make } from './dom.js';
@@ -45,10 +45,10 @@ function draw() {
   updateSound(unconfirmed);
 }
 
-/** @param {UrgentReport} report */
-function toRow({ conversation, message, alerts = 0, selection }) {
-  // A webhook keeps its row while its alerts change, so that a storm does not restart the sound with each of them.
-  const key = `alarm ${conversation} ${alerts ? message.attributes?.hook : message.id}`;
+/** @param {Alarm} alarm */
+function toRow(alarm) {
+  const { conversation, message, alerts = 0, selection } = alarm;
+  const key = alarmKey(alarm);
   const confirmation = alerts ? undefined : pendingConfirmation(conversation, message.id);
   const from = ` from ${authorText(message)}`;
   const where = isRoom(conversation) ? ` in ${conversation}` : '';

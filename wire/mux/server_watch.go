@@ -120,7 +120,7 @@ func (w *serverWatch) take(ms []parley.Message, limit uint64) (_ []parley.Messag
 		ms = append(ms, m)
 		size += len(m.Body)
 		if m.Event != nil {
-			size += len(m.Event.Settings.Topic) + len(m.Event.Comment)
+			size += len(m.Event.Settings.Topic) + len(m.Event.Comment) + len(m.Event.Alarms)*alarmSize
 		}
 	}
 	return ms, true, nil
@@ -236,3 +236,6 @@ func (s *serverConn) endWatches(e *parley.Error) {
 		}
 	}
 }
+
+// alarmSize is a generous estimate of the bytes that a [parley.Alarm] takes in a frame.
+const alarmSize = 1 << 10

@@ -1411,8 +1411,9 @@ type Event struct {
 	//   - "room-deleted": it goes to everybody who was a member or invited.
 	//   - "profile": the profile of the watching user has changed. Call GetProfile.
 	//   - "urgent": the urgent message message_id was sent or has ended, or its report may have changed.
-	//     It goes to the readers of the conversation, and to the invited users whom the message names. Call
-	//     GetReport or ListUrgent. After "room-deleted", the room's messages have ended without it.
+	//     It goes to the readers of the conversation, and to the invited users whom the message names. It has
+	//     the user's alarms; call GetReport for the rest. After "room-deleted", the room's messages have
+	//     ended without it.
 	//   - "typing": by is typing. It comes at most every 2 seconds, and expires after 6.
 	//   - "resync": events may have been lost. Read the rooms, their members, the profile and the urgent
 	//     messages again.
@@ -1432,7 +1433,12 @@ type Event struct {
 	// For "settings": the topic is among the changes.
 	TopicChanged bool `protobuf:"varint,10,opt,name=topic_changed,json=topicChanged,proto3" json:"topic_changed,omitempty"`
 	// For "urgent": the urgent message. It is empty if the alerts of the room have changed.
-	MessageId     string `protobuf:"bytes,11,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
+	MessageId string `protobuf:"bytes,11,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
+	// For "urgent": what now waits for the watching user. With a message_id, it replaces the alarm of that
+	// message in the answer to ListUrgent. Without one, it replaces the alarms of all webhooks of the room.
+	Alarms []*Alarm `protobuf:"bytes,12,rep,name=alarms,proto3" json:"alarms,omitempty"`
+	// For "urgent": the room has too many different alerts for an event, so alarms is empty. Call ListUrgent.
+	AlarmsOmitted bool `protobuf:"varint,13,opt,name=alarms_omitted,json=alarmsOmitted,proto3" json:"alarms_omitted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1542,6 +1548,20 @@ func (x *Event) GetMessageId() string {
 		return x.MessageId
 	}
 	return ""
+}
+
+func (x *Event) GetAlarms() []*Alarm {
+	if x != nil {
+		return x.Alarms
+	}
+	return nil
+}
+
+func (x *Event) GetAlarmsOmitted() bool {
+	if x != nil {
+		return x.AlarmsOmitted
+	}
+	return false
 }
 
 // OpenSessionRequest asks for a session.
@@ -5089,11 +5109,9 @@ func (x *PreviewReportResponse) GetReport() *Report {
 type ListUrgentRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The user.
-	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	// As in GetReportRequest.
-	UtcOffsetMinutes int32 `protobuf:"varint,2,opt,name=utc_offset_minutes,json=utcOffsetMinutes,proto3" json:"utc_offset_minutes,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	User          string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListUrgentRequest) Reset() {
@@ -5133,19 +5151,12 @@ func (x *ListUrgentRequest) GetUser() string {
 	return ""
 }
 
-func (x *ListUrgentRequest) GetUtcOffsetMinutes() int32 {
-	if x != nil {
-		return x.UtcOffsetMinutes
-	}
-	return 0
-}
-
 // ListUrgentResponse has the urgent messages that wait for the user.
 type ListUrgentResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At most 50 of people, oldest first, and then at most 50 of webhooks. If there are more, their senders
-	// take turns. Each webhook has one report, whose message sums up its alerts.
-	Reports       []*Report `protobuf:"bytes,1,rep,name=reports,proto3" json:"reports,omitempty"`
+	// take turns. Each webhook has one alarm, whose message sums up its alerts.
+	Alarms        []*Alarm `protobuf:"bytes,1,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5180,11 +5191,93 @@ func (*ListUrgentResponse) Descriptor() ([]byte, []int) {
 	return file_parley_v1_chat_proto_rawDescGZIP(), []int{69}
 }
 
-func (x *ListUrgentResponse) GetReports() []*Report {
+func (x *ListUrgentResponse) GetAlarms() []*Alarm {
 	if x != nil {
-		return x.Reports
+		return x.Alarms
 	}
 	return nil
+}
+
+// Alarm is an urgent message, or the alerts of one webhook, waiting for a user's confirmation.
+type Alarm struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The room, or the other user of direct messages.
+	Conversation string `protobuf:"bytes,1,opt,name=conversation,proto3" json:"conversation,omitempty"`
+	// The message, as in Report.
+	Message *Message `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	// The user is only invited to the room, and must join it to read more. Confirming joins it.
+	Invited bool `protobuf:"varint,3,opt,name=invited,proto3" json:"invited,omitempty"`
+	// For a webhook: how many of its alerts page the user.
+	Alerts uint32 `protobuf:"varint,4,opt,name=alerts,proto3" json:"alerts,omitempty"`
+	// For a webhook: pass this to ConfirmAlerts, instead of confirming the message.
+	Selection     string `protobuf:"bytes,5,opt,name=selection,proto3" json:"selection,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Alarm) Reset() {
+	*x = Alarm{}
+	mi := &file_parley_v1_chat_proto_msgTypes[70]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Alarm) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Alarm) ProtoMessage() {}
+
+func (x *Alarm) ProtoReflect() protoreflect.Message {
+	mi := &file_parley_v1_chat_proto_msgTypes[70]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
+func (*Alarm) Descriptor() ([]byte, []int) {
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{70}
+}
+
+func (x *Alarm) GetConversation() string {
+	if x != nil {
+		return x.Conversation
+	}
+	return ""
+}
+
+func (x *Alarm) GetMessage() *Message {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
+func (x *Alarm) GetInvited() bool {
+	if x != nil {
+		return x.Invited
+	}
+	return false
+}
+
+func (x *Alarm) GetAlerts() uint32 {
+	if x != nil {
+		return x.Alerts
+	}
+	return 0
+}
+
+func (x *Alarm) GetSelection() string {
+	if x != nil {
+		return x.Selection
+	}
+	return ""
 }
 
 // ListAlertsRequest names a room.
@@ -5204,7 +5297,7 @@ type ListAlertsRequest struct {
 
 func (x *ListAlertsRequest) Reset() {
 	*x = ListAlertsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[70]
+	mi := &file_parley_v1_chat_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5216,7 +5309,7 @@ func (x *ListAlertsRequest) String() string {
 func (*ListAlertsRequest) ProtoMessage() {}
 
 func (x *ListAlertsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[70]
+	mi := &file_parley_v1_chat_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5229,7 +5322,7 @@ func (x *ListAlertsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAlertsRequest.ProtoReflect.Descriptor instead.
 func (*ListAlertsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{70}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListAlertsRequest) GetRoom() string {
@@ -5283,7 +5376,7 @@ type ListAlertsResponse struct {
 
 func (x *ListAlertsResponse) Reset() {
 	*x = ListAlertsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[71]
+	mi := &file_parley_v1_chat_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5295,7 +5388,7 @@ func (x *ListAlertsResponse) String() string {
 func (*ListAlertsResponse) ProtoMessage() {}
 
 func (x *ListAlertsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[71]
+	mi := &file_parley_v1_chat_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5308,7 +5401,7 @@ func (x *ListAlertsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAlertsResponse.ProtoReflect.Descriptor instead.
 func (*ListAlertsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{71}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListAlertsResponse) GetFiring() uint32 {
@@ -5396,7 +5489,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_parley_v1_chat_proto_msgTypes[72]
+	mi := &file_parley_v1_chat_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5408,7 +5501,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[72]
+	mi := &file_parley_v1_chat_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5421,7 +5514,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{72}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Alert) GetId() string {
@@ -5519,7 +5612,7 @@ type ConfirmAlertsRequest struct {
 
 func (x *ConfirmAlertsRequest) Reset() {
 	*x = ConfirmAlertsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[73]
+	mi := &file_parley_v1_chat_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5531,7 +5624,7 @@ func (x *ConfirmAlertsRequest) String() string {
 func (*ConfirmAlertsRequest) ProtoMessage() {}
 
 func (x *ConfirmAlertsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[73]
+	mi := &file_parley_v1_chat_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5544,7 +5637,7 @@ func (x *ConfirmAlertsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmAlertsRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmAlertsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{73}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ConfirmAlertsRequest) GetRoom() string {
@@ -5586,7 +5679,7 @@ type ConfirmAlertsResponse struct {
 
 func (x *ConfirmAlertsResponse) Reset() {
 	*x = ConfirmAlertsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[74]
+	mi := &file_parley_v1_chat_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5598,7 +5691,7 @@ func (x *ConfirmAlertsResponse) String() string {
 func (*ConfirmAlertsResponse) ProtoMessage() {}
 
 func (x *ConfirmAlertsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[74]
+	mi := &file_parley_v1_chat_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5611,7 +5704,7 @@ func (x *ConfirmAlertsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmAlertsResponse.ProtoReflect.Descriptor instead.
 func (*ConfirmAlertsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{74}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ConfirmAlertsResponse) GetCount() uint32 {
@@ -5639,7 +5732,7 @@ type GetPresenceRequest struct {
 
 func (x *GetPresenceRequest) Reset() {
 	*x = GetPresenceRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[75]
+	mi := &file_parley_v1_chat_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5651,7 +5744,7 @@ func (x *GetPresenceRequest) String() string {
 func (*GetPresenceRequest) ProtoMessage() {}
 
 func (x *GetPresenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[75]
+	mi := &file_parley_v1_chat_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5664,7 +5757,7 @@ func (x *GetPresenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPresenceRequest.ProtoReflect.Descriptor instead.
 func (*GetPresenceRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{75}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GetPresenceRequest) GetConversation() string {
@@ -5706,7 +5799,7 @@ type GetPresenceResponse struct {
 
 func (x *GetPresenceResponse) Reset() {
 	*x = GetPresenceResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[76]
+	mi := &file_parley_v1_chat_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5718,7 +5811,7 @@ func (x *GetPresenceResponse) String() string {
 func (*GetPresenceResponse) ProtoMessage() {}
 
 func (x *GetPresenceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[76]
+	mi := &file_parley_v1_chat_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5731,7 +5824,7 @@ func (x *GetPresenceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPresenceResponse.ProtoReflect.Descriptor instead.
 func (*GetPresenceResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{76}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *GetPresenceResponse) GetOnline() []string {
@@ -5758,7 +5851,7 @@ type SetProfileRequest struct {
 
 func (x *SetProfileRequest) Reset() {
 	*x = SetProfileRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[77]
+	mi := &file_parley_v1_chat_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5770,7 +5863,7 @@ func (x *SetProfileRequest) String() string {
 func (*SetProfileRequest) ProtoMessage() {}
 
 func (x *SetProfileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[77]
+	mi := &file_parley_v1_chat_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5783,7 +5876,7 @@ func (x *SetProfileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetProfileRequest.ProtoReflect.Descriptor instead.
 func (*SetProfileRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{77}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *SetProfileRequest) GetUser() string {
@@ -5825,7 +5918,7 @@ type SetProfileResponse struct {
 
 func (x *SetProfileResponse) Reset() {
 	*x = SetProfileResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[78]
+	mi := &file_parley_v1_chat_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5837,7 +5930,7 @@ func (x *SetProfileResponse) String() string {
 func (*SetProfileResponse) ProtoMessage() {}
 
 func (x *SetProfileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[78]
+	mi := &file_parley_v1_chat_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5850,7 +5943,7 @@ func (x *SetProfileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetProfileResponse.ProtoReflect.Descriptor instead.
 func (*SetProfileResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{78}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *SetProfileResponse) GetWarning() string {
@@ -5871,7 +5964,7 @@ type GetProfileRequest struct {
 
 func (x *GetProfileRequest) Reset() {
 	*x = GetProfileRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[79]
+	mi := &file_parley_v1_chat_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5883,7 +5976,7 @@ func (x *GetProfileRequest) String() string {
 func (*GetProfileRequest) ProtoMessage() {}
 
 func (x *GetProfileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[79]
+	mi := &file_parley_v1_chat_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5896,7 +5989,7 @@ func (x *GetProfileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProfileRequest.ProtoReflect.Descriptor instead.
 func (*GetProfileRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{79}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *GetProfileRequest) GetUser() string {
@@ -5928,7 +6021,7 @@ type GetProfileResponse struct {
 
 func (x *GetProfileResponse) Reset() {
 	*x = GetProfileResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[80]
+	mi := &file_parley_v1_chat_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5940,7 +6033,7 @@ func (x *GetProfileResponse) String() string {
 func (*GetProfileResponse) ProtoMessage() {}
 
 func (x *GetProfileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[80]
+	mi := &file_parley_v1_chat_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5953,7 +6046,7 @@ func (x *GetProfileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProfileResponse.ProtoReflect.Descriptor instead.
 func (*GetProfileResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{80}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *GetProfileResponse) GetItems() map[string]string {
@@ -6022,7 +6115,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_parley_v1_chat_proto_msgTypes[81]
+	mi := &file_parley_v1_chat_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6034,7 +6127,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[81]
+	mi := &file_parley_v1_chat_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6047,7 +6140,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{81}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Device) GetId() string {
@@ -6110,7 +6203,7 @@ type ConfirmByLinkRequest struct {
 
 func (x *ConfirmByLinkRequest) Reset() {
 	*x = ConfirmByLinkRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[82]
+	mi := &file_parley_v1_chat_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6122,7 +6215,7 @@ func (x *ConfirmByLinkRequest) String() string {
 func (*ConfirmByLinkRequest) ProtoMessage() {}
 
 func (x *ConfirmByLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[82]
+	mi := &file_parley_v1_chat_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6135,7 +6228,7 @@ func (x *ConfirmByLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmByLinkRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmByLinkRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{82}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ConfirmByLinkRequest) GetSecret() string {
@@ -6154,7 +6247,7 @@ type ConfirmByLinkResponse struct {
 
 func (x *ConfirmByLinkResponse) Reset() {
 	*x = ConfirmByLinkResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[83]
+	mi := &file_parley_v1_chat_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6166,7 +6259,7 @@ func (x *ConfirmByLinkResponse) String() string {
 func (*ConfirmByLinkResponse) ProtoMessage() {}
 
 func (x *ConfirmByLinkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[83]
+	mi := &file_parley_v1_chat_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6179,7 +6272,7 @@ func (x *ConfirmByLinkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmByLinkResponse.ProtoReflect.Descriptor instead.
 func (*ConfirmByLinkResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{83}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{84}
 }
 
 // TestDeviceRequest names a device.
@@ -6195,7 +6288,7 @@ type TestDeviceRequest struct {
 
 func (x *TestDeviceRequest) Reset() {
 	*x = TestDeviceRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[84]
+	mi := &file_parley_v1_chat_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6207,7 +6300,7 @@ func (x *TestDeviceRequest) String() string {
 func (*TestDeviceRequest) ProtoMessage() {}
 
 func (x *TestDeviceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[84]
+	mi := &file_parley_v1_chat_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6220,7 +6313,7 @@ func (x *TestDeviceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestDeviceRequest.ProtoReflect.Descriptor instead.
 func (*TestDeviceRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{84}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *TestDeviceRequest) GetUser() string {
@@ -6250,7 +6343,7 @@ type TestDeviceResponse struct {
 
 func (x *TestDeviceResponse) Reset() {
 	*x = TestDeviceResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[85]
+	mi := &file_parley_v1_chat_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6262,7 +6355,7 @@ func (x *TestDeviceResponse) String() string {
 func (*TestDeviceResponse) ProtoMessage() {}
 
 func (x *TestDeviceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[85]
+	mi := &file_parley_v1_chat_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6275,7 +6368,7 @@ func (x *TestDeviceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestDeviceResponse.ProtoReflect.Descriptor instead.
 func (*TestDeviceResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{85}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *TestDeviceResponse) GetAccepted() bool {
@@ -6312,7 +6405,7 @@ type SearchRequest struct {
 
 func (x *SearchRequest) Reset() {
 	*x = SearchRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[86]
+	mi := &file_parley_v1_chat_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6324,7 +6417,7 @@ func (x *SearchRequest) String() string {
 func (*SearchRequest) ProtoMessage() {}
 
 func (x *SearchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[86]
+	mi := &file_parley_v1_chat_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6337,7 +6430,7 @@ func (x *SearchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchRequest.ProtoReflect.Descriptor instead.
 func (*SearchRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{86}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *SearchRequest) GetQuery() string {
@@ -6388,7 +6481,7 @@ type SearchResponse struct {
 
 func (x *SearchResponse) Reset() {
 	*x = SearchResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[87]
+	mi := &file_parley_v1_chat_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6400,7 +6493,7 @@ func (x *SearchResponse) String() string {
 func (*SearchResponse) ProtoMessage() {}
 
 func (x *SearchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[87]
+	mi := &file_parley_v1_chat_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6413,7 +6506,7 @@ func (x *SearchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchResponse.ProtoReflect.Descriptor instead.
 func (*SearchResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{87}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *SearchResponse) GetMessages() []*Message {
@@ -6443,7 +6536,7 @@ type CreateInvitationRequest struct {
 
 func (x *CreateInvitationRequest) Reset() {
 	*x = CreateInvitationRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[88]
+	mi := &file_parley_v1_chat_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6455,7 +6548,7 @@ func (x *CreateInvitationRequest) String() string {
 func (*CreateInvitationRequest) ProtoMessage() {}
 
 func (x *CreateInvitationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[88]
+	mi := &file_parley_v1_chat_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6468,7 +6561,7 @@ func (x *CreateInvitationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateInvitationRequest.ProtoReflect.Descriptor instead.
 func (*CreateInvitationRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{88}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *CreateInvitationRequest) GetUses() uint32 {
@@ -6500,7 +6593,7 @@ type CreateInvitationResponse struct {
 
 func (x *CreateInvitationResponse) Reset() {
 	*x = CreateInvitationResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[89]
+	mi := &file_parley_v1_chat_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6512,7 +6605,7 @@ func (x *CreateInvitationResponse) String() string {
 func (*CreateInvitationResponse) ProtoMessage() {}
 
 func (x *CreateInvitationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[89]
+	mi := &file_parley_v1_chat_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6525,7 +6618,7 @@ func (x *CreateInvitationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateInvitationResponse.ProtoReflect.Descriptor instead.
 func (*CreateInvitationResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{89}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *CreateInvitationResponse) GetCode() string {
@@ -6560,7 +6653,7 @@ type ListInvitationsRequest struct {
 
 func (x *ListInvitationsRequest) Reset() {
 	*x = ListInvitationsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[90]
+	mi := &file_parley_v1_chat_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6572,7 +6665,7 @@ func (x *ListInvitationsRequest) String() string {
 func (*ListInvitationsRequest) ProtoMessage() {}
 
 func (x *ListInvitationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[90]
+	mi := &file_parley_v1_chat_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6585,7 +6678,7 @@ func (x *ListInvitationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInvitationsRequest.ProtoReflect.Descriptor instead.
 func (*ListInvitationsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{90}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ListInvitationsRequest) GetPageToken() string {
@@ -6608,7 +6701,7 @@ type ListInvitationsResponse struct {
 
 func (x *ListInvitationsResponse) Reset() {
 	*x = ListInvitationsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[91]
+	mi := &file_parley_v1_chat_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6620,7 +6713,7 @@ func (x *ListInvitationsResponse) String() string {
 func (*ListInvitationsResponse) ProtoMessage() {}
 
 func (x *ListInvitationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[91]
+	mi := &file_parley_v1_chat_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6633,7 +6726,7 @@ func (x *ListInvitationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInvitationsResponse.ProtoReflect.Descriptor instead.
 func (*ListInvitationsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{91}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListInvitationsResponse) GetInvitations() []*Invitation {
@@ -6669,7 +6762,7 @@ type Invitation struct {
 
 func (x *Invitation) Reset() {
 	*x = Invitation{}
-	mi := &file_parley_v1_chat_proto_msgTypes[92]
+	mi := &file_parley_v1_chat_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6681,7 +6774,7 @@ func (x *Invitation) String() string {
 func (*Invitation) ProtoMessage() {}
 
 func (x *Invitation) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[92]
+	mi := &file_parley_v1_chat_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6694,7 +6787,7 @@ func (x *Invitation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invitation.ProtoReflect.Descriptor instead.
 func (*Invitation) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{92}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Invitation) GetInvitationId() string {
@@ -6745,7 +6838,7 @@ type RevokeInvitationRequest struct {
 
 func (x *RevokeInvitationRequest) Reset() {
 	*x = RevokeInvitationRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[93]
+	mi := &file_parley_v1_chat_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6757,7 +6850,7 @@ func (x *RevokeInvitationRequest) String() string {
 func (*RevokeInvitationRequest) ProtoMessage() {}
 
 func (x *RevokeInvitationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[93]
+	mi := &file_parley_v1_chat_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6770,7 +6863,7 @@ func (x *RevokeInvitationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeInvitationRequest.ProtoReflect.Descriptor instead.
 func (*RevokeInvitationRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{93}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *RevokeInvitationRequest) GetInvitationId() string {
@@ -6796,7 +6889,7 @@ type RevokeInvitationResponse struct {
 
 func (x *RevokeInvitationResponse) Reset() {
 	*x = RevokeInvitationResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[94]
+	mi := &file_parley_v1_chat_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6808,7 +6901,7 @@ func (x *RevokeInvitationResponse) String() string {
 func (*RevokeInvitationResponse) ProtoMessage() {}
 
 func (x *RevokeInvitationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[94]
+	mi := &file_parley_v1_chat_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6821,7 +6914,7 @@ func (x *RevokeInvitationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeInvitationResponse.ProtoReflect.Descriptor instead.
 func (*RevokeInvitationResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{94}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{95}
 }
 
 // ListAccountsRequest asks for a page of accounts.
@@ -6837,7 +6930,7 @@ type ListAccountsRequest struct {
 
 func (x *ListAccountsRequest) Reset() {
 	*x = ListAccountsRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[95]
+	mi := &file_parley_v1_chat_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6849,7 +6942,7 @@ func (x *ListAccountsRequest) String() string {
 func (*ListAccountsRequest) ProtoMessage() {}
 
 func (x *ListAccountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[95]
+	mi := &file_parley_v1_chat_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6862,7 +6955,7 @@ func (x *ListAccountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccountsRequest.ProtoReflect.Descriptor instead.
 func (*ListAccountsRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{95}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ListAccountsRequest) GetPattern() string {
@@ -6892,7 +6985,7 @@ type ListAccountsResponse struct {
 
 func (x *ListAccountsResponse) Reset() {
 	*x = ListAccountsResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[96]
+	mi := &file_parley_v1_chat_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6904,7 +6997,7 @@ func (x *ListAccountsResponse) String() string {
 func (*ListAccountsResponse) ProtoMessage() {}
 
 func (x *ListAccountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[96]
+	mi := &file_parley_v1_chat_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6917,7 +7010,7 @@ func (x *ListAccountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccountsResponse.ProtoReflect.Descriptor instead.
 func (*ListAccountsResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{96}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ListAccountsResponse) GetAccounts() []*Account {
@@ -6962,7 +7055,7 @@ type Account struct {
 
 func (x *Account) Reset() {
 	*x = Account{}
-	mi := &file_parley_v1_chat_proto_msgTypes[97]
+	mi := &file_parley_v1_chat_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6974,7 +7067,7 @@ func (x *Account) String() string {
 func (*Account) ProtoMessage() {}
 
 func (x *Account) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[97]
+	mi := &file_parley_v1_chat_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6987,7 +7080,7 @@ func (x *Account) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Account.ProtoReflect.Descriptor instead.
 func (*Account) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{97}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Account) GetName() string {
@@ -7068,7 +7161,7 @@ type SetDisabledRequest struct {
 
 func (x *SetDisabledRequest) Reset() {
 	*x = SetDisabledRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[98]
+	mi := &file_parley_v1_chat_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7080,7 +7173,7 @@ func (x *SetDisabledRequest) String() string {
 func (*SetDisabledRequest) ProtoMessage() {}
 
 func (x *SetDisabledRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[98]
+	mi := &file_parley_v1_chat_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7093,7 +7186,7 @@ func (x *SetDisabledRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetDisabledRequest.ProtoReflect.Descriptor instead.
 func (*SetDisabledRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{98}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SetDisabledRequest) GetUser() string {
@@ -7128,7 +7221,7 @@ type SetDisabledResponse struct {
 
 func (x *SetDisabledResponse) Reset() {
 	*x = SetDisabledResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[99]
+	mi := &file_parley_v1_chat_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7140,7 +7233,7 @@ func (x *SetDisabledResponse) String() string {
 func (*SetDisabledResponse) ProtoMessage() {}
 
 func (x *SetDisabledResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[99]
+	mi := &file_parley_v1_chat_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7153,7 +7246,7 @@ func (x *SetDisabledResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetDisabledResponse.ProtoReflect.Descriptor instead.
 func (*SetDisabledResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{99}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SetDisabledResponse) GetWarning() string {
@@ -7172,7 +7265,7 @@ type EnableBrowserPushRequest struct {
 
 func (x *EnableBrowserPushRequest) Reset() {
 	*x = EnableBrowserPushRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[100]
+	mi := &file_parley_v1_chat_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7184,7 +7277,7 @@ func (x *EnableBrowserPushRequest) String() string {
 func (*EnableBrowserPushRequest) ProtoMessage() {}
 
 func (x *EnableBrowserPushRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[100]
+	mi := &file_parley_v1_chat_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7197,7 +7290,7 @@ func (x *EnableBrowserPushRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnableBrowserPushRequest.ProtoReflect.Descriptor instead.
 func (*EnableBrowserPushRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{100}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{101}
 }
 
 // EnableBrowserPushResponse confirms the change.
@@ -7209,7 +7302,7 @@ type EnableBrowserPushResponse struct {
 
 func (x *EnableBrowserPushResponse) Reset() {
 	*x = EnableBrowserPushResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[101]
+	mi := &file_parley_v1_chat_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7221,7 +7314,7 @@ func (x *EnableBrowserPushResponse) String() string {
 func (*EnableBrowserPushResponse) ProtoMessage() {}
 
 func (x *EnableBrowserPushResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[101]
+	mi := &file_parley_v1_chat_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7234,7 +7327,7 @@ func (x *EnableBrowserPushResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnableBrowserPushResponse.ProtoReflect.Descriptor instead.
 func (*EnableBrowserPushResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{101}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{102}
 }
 
 // AllowPushHostRequest names a host.
@@ -7248,7 +7341,7 @@ type AllowPushHostRequest struct {
 
 func (x *AllowPushHostRequest) Reset() {
 	*x = AllowPushHostRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[102]
+	mi := &file_parley_v1_chat_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7260,7 +7353,7 @@ func (x *AllowPushHostRequest) String() string {
 func (*AllowPushHostRequest) ProtoMessage() {}
 
 func (x *AllowPushHostRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[102]
+	mi := &file_parley_v1_chat_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7273,7 +7366,7 @@ func (x *AllowPushHostRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowPushHostRequest.ProtoReflect.Descriptor instead.
 func (*AllowPushHostRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{102}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *AllowPushHostRequest) GetHost() string {
@@ -7292,7 +7385,7 @@ type AllowPushHostResponse struct {
 
 func (x *AllowPushHostResponse) Reset() {
 	*x = AllowPushHostResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[103]
+	mi := &file_parley_v1_chat_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7304,7 +7397,7 @@ func (x *AllowPushHostResponse) String() string {
 func (*AllowPushHostResponse) ProtoMessage() {}
 
 func (x *AllowPushHostResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[103]
+	mi := &file_parley_v1_chat_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7317,7 +7410,7 @@ func (x *AllowPushHostResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowPushHostResponse.ProtoReflect.Descriptor instead.
 func (*AllowPushHostResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{103}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{104}
 }
 
 // CreateResetLinkRequest describes a new reset link.
@@ -7333,7 +7426,7 @@ type CreateResetLinkRequest struct {
 
 func (x *CreateResetLinkRequest) Reset() {
 	*x = CreateResetLinkRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[104]
+	mi := &file_parley_v1_chat_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7345,7 +7438,7 @@ func (x *CreateResetLinkRequest) String() string {
 func (*CreateResetLinkRequest) ProtoMessage() {}
 
 func (x *CreateResetLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[104]
+	mi := &file_parley_v1_chat_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7358,7 +7451,7 @@ func (x *CreateResetLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResetLinkRequest.ProtoReflect.Descriptor instead.
 func (*CreateResetLinkRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{104}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CreateResetLinkRequest) GetUser() string {
@@ -7388,7 +7481,7 @@ type CreateResetLinkResponse struct {
 
 func (x *CreateResetLinkResponse) Reset() {
 	*x = CreateResetLinkResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[105]
+	mi := &file_parley_v1_chat_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7400,7 +7493,7 @@ func (x *CreateResetLinkResponse) String() string {
 func (*CreateResetLinkResponse) ProtoMessage() {}
 
 func (x *CreateResetLinkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[105]
+	mi := &file_parley_v1_chat_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7413,7 +7506,7 @@ func (x *CreateResetLinkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateResetLinkResponse.ProtoReflect.Descriptor instead.
 func (*CreateResetLinkResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{105}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *CreateResetLinkResponse) GetCode() string {
@@ -7447,7 +7540,7 @@ type ResetPasswordRequest struct {
 
 func (x *ResetPasswordRequest) Reset() {
 	*x = ResetPasswordRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[106]
+	mi := &file_parley_v1_chat_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7459,7 +7552,7 @@ func (x *ResetPasswordRequest) String() string {
 func (*ResetPasswordRequest) ProtoMessage() {}
 
 func (x *ResetPasswordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[106]
+	mi := &file_parley_v1_chat_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7472,7 +7565,7 @@ func (x *ResetPasswordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetPasswordRequest.ProtoReflect.Descriptor instead.
 func (*ResetPasswordRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{106}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ResetPasswordRequest) GetUser() string {
@@ -7512,7 +7605,7 @@ type ResetPasswordResponse struct {
 
 func (x *ResetPasswordResponse) Reset() {
 	*x = ResetPasswordResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[107]
+	mi := &file_parley_v1_chat_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7524,7 +7617,7 @@ func (x *ResetPasswordResponse) String() string {
 func (*ResetPasswordResponse) ProtoMessage() {}
 
 func (x *ResetPasswordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[107]
+	mi := &file_parley_v1_chat_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7537,7 +7630,7 @@ func (x *ResetPasswordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetPasswordResponse.ProtoReflect.Descriptor instead.
 func (*ResetPasswordResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{107}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{108}
 }
 
 // BeginSSOLoginRequest says where the provider shall send the browser back to.
@@ -7551,7 +7644,7 @@ type BeginSSOLoginRequest struct {
 
 func (x *BeginSSOLoginRequest) Reset() {
 	*x = BeginSSOLoginRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[108]
+	mi := &file_parley_v1_chat_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7563,7 +7656,7 @@ func (x *BeginSSOLoginRequest) String() string {
 func (*BeginSSOLoginRequest) ProtoMessage() {}
 
 func (x *BeginSSOLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[108]
+	mi := &file_parley_v1_chat_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7576,7 +7669,7 @@ func (x *BeginSSOLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginSSOLoginRequest.ProtoReflect.Descriptor instead.
 func (*BeginSSOLoginRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{108}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *BeginSSOLoginRequest) GetRedirectUri() string {
@@ -7603,7 +7696,7 @@ type BeginSSOLoginResponse struct {
 
 func (x *BeginSSOLoginResponse) Reset() {
 	*x = BeginSSOLoginResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[109]
+	mi := &file_parley_v1_chat_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7615,7 +7708,7 @@ func (x *BeginSSOLoginResponse) String() string {
 func (*BeginSSOLoginResponse) ProtoMessage() {}
 
 func (x *BeginSSOLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[109]
+	mi := &file_parley_v1_chat_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7628,7 +7721,7 @@ func (x *BeginSSOLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginSSOLoginResponse.ProtoReflect.Descriptor instead.
 func (*BeginSSOLoginResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{109}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *BeginSSOLoginResponse) GetUrl() string {
@@ -7676,7 +7769,7 @@ type FinishSSOLoginRequest struct {
 
 func (x *FinishSSOLoginRequest) Reset() {
 	*x = FinishSSOLoginRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[110]
+	mi := &file_parley_v1_chat_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7688,7 +7781,7 @@ func (x *FinishSSOLoginRequest) String() string {
 func (*FinishSSOLoginRequest) ProtoMessage() {}
 
 func (x *FinishSSOLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[110]
+	mi := &file_parley_v1_chat_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7701,7 +7794,7 @@ func (x *FinishSSOLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishSSOLoginRequest.ProtoReflect.Descriptor instead.
 func (*FinishSSOLoginRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{110}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *FinishSSOLoginRequest) GetRedirectUri() string {
@@ -7749,7 +7842,7 @@ type FinishSSOLoginResponse struct {
 
 func (x *FinishSSOLoginResponse) Reset() {
 	*x = FinishSSOLoginResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[111]
+	mi := &file_parley_v1_chat_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7761,7 +7854,7 @@ func (x *FinishSSOLoginResponse) String() string {
 func (*FinishSSOLoginResponse) ProtoMessage() {}
 
 func (x *FinishSSOLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[111]
+	mi := &file_parley_v1_chat_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7774,7 +7867,7 @@ func (x *FinishSSOLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishSSOLoginResponse.ProtoReflect.Descriptor instead.
 func (*FinishSSOLoginResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{111}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *FinishSSOLoginResponse) GetProof() string {
@@ -7818,7 +7911,7 @@ type SSOLoginRequest struct {
 
 func (x *SSOLoginRequest) Reset() {
 	*x = SSOLoginRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[112]
+	mi := &file_parley_v1_chat_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7830,7 +7923,7 @@ func (x *SSOLoginRequest) String() string {
 func (*SSOLoginRequest) ProtoMessage() {}
 
 func (x *SSOLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[112]
+	mi := &file_parley_v1_chat_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7843,7 +7936,7 @@ func (x *SSOLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SSOLoginRequest.ProtoReflect.Descriptor instead.
 func (*SSOLoginRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{112}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SSOLoginRequest) GetProof() string {
@@ -7875,7 +7968,7 @@ type SSOLoginResponse struct {
 
 func (x *SSOLoginResponse) Reset() {
 	*x = SSOLoginResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[113]
+	mi := &file_parley_v1_chat_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7887,7 +7980,7 @@ func (x *SSOLoginResponse) String() string {
 func (*SSOLoginResponse) ProtoMessage() {}
 
 func (x *SSOLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[113]
+	mi := &file_parley_v1_chat_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7900,7 +7993,7 @@ func (x *SSOLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SSOLoginResponse.ProtoReflect.Descriptor instead.
 func (*SSOLoginResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{113}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *SSOLoginResponse) GetUser() string {
@@ -7937,7 +8030,7 @@ type LinkSSOIdentityRequest struct {
 
 func (x *LinkSSOIdentityRequest) Reset() {
 	*x = LinkSSOIdentityRequest{}
-	mi := &file_parley_v1_chat_proto_msgTypes[114]
+	mi := &file_parley_v1_chat_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7949,7 +8042,7 @@ func (x *LinkSSOIdentityRequest) String() string {
 func (*LinkSSOIdentityRequest) ProtoMessage() {}
 
 func (x *LinkSSOIdentityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[114]
+	mi := &file_parley_v1_chat_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7962,7 +8055,7 @@ func (x *LinkSSOIdentityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkSSOIdentityRequest.ProtoReflect.Descriptor instead.
 func (*LinkSSOIdentityRequest) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{114}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *LinkSSOIdentityRequest) GetUser() string {
@@ -7988,7 +8081,7 @@ type LinkSSOIdentityResponse struct {
 
 func (x *LinkSSOIdentityResponse) Reset() {
 	*x = LinkSSOIdentityResponse{}
-	mi := &file_parley_v1_chat_proto_msgTypes[115]
+	mi := &file_parley_v1_chat_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8000,7 +8093,7 @@ func (x *LinkSSOIdentityResponse) String() string {
 func (*LinkSSOIdentityResponse) ProtoMessage() {}
 
 func (x *LinkSSOIdentityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_parley_v1_chat_proto_msgTypes[115]
+	mi := &file_parley_v1_chat_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8013,7 +8106,7 @@ func (x *LinkSSOIdentityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkSSOIdentityResponse.ProtoReflect.Descriptor instead.
 func (*LinkSSOIdentityResponse) Descriptor() ([]byte, []int) {
-	return file_parley_v1_chat_proto_rawDescGZIP(), []int{115}
+	return file_parley_v1_chat_proto_rawDescGZIP(), []int{116}
 }
 
 var File_parley_v1_chat_proto protoreflect.FileDescriptor
@@ -8102,7 +8195,7 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x06events\x18\x04 \x01(\bR\x06events\"e\n" +
 	"\rWatchResponse\x12,\n" +
 	"\amessage\x18\x01 \x01(\v2\x12.parley.v1.MessageR\amessage\x12&\n" +
-	"\x05event\x18\x02 \x01(\v2\x10.parley.v1.EventR\x05event\"\xff\x02\n" +
+	"\x05event\x18\x02 \x01(\v2\x10.parley.v1.EventR\x05event\"\xd0\x03\n" +
 	"\x05Event\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
@@ -8116,7 +8209,9 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\rtopic_changed\x18\n" +
 	" \x01(\bR\ftopicChanged\x12\x1d\n" +
 	"\n" +
-	"message_id\x18\v \x01(\tR\tmessageId\"\x14\n" +
+	"message_id\x18\v \x01(\tR\tmessageId\x12(\n" +
+	"\x06alarms\x18\f \x03(\v2\x10.parley.v1.AlarmR\x06alarms\x12%\n" +
+	"\x0ealarms_omitted\x18\r \x01(\bR\ralarmsOmitted\"\x14\n" +
 	"\x12OpenSessionRequest\"4\n" +
 	"\x13OpenSessionResponse\x12\x1d\n" +
 	"\n" +
@@ -8385,12 +8480,17 @@ const file_parley_v1_chat_proto_rawDesc = "" +
 	"\x02by\x18\x03 \x01(\tR\x02by\x12,\n" +
 	"\x12utc_offset_minutes\x18\x04 \x01(\x05R\x10utcOffsetMinutes\"B\n" +
 	"\x15PreviewReportResponse\x12)\n" +
-	"\x06report\x18\x01 \x01(\v2\x11.parley.v1.ReportR\x06report\"U\n" +
+	"\x06report\x18\x01 \x01(\v2\x11.parley.v1.ReportR\x06report\"'\n" +
 	"\x11ListUrgentRequest\x12\x12\n" +
-	"\x04user\x18\x01 \x01(\tR\x04user\x12,\n" +
-	"\x12utc_offset_minutes\x18\x02 \x01(\x05R\x10utcOffsetMinutes\"A\n" +
-	"\x12ListUrgentResponse\x12+\n" +
-	"\areports\x18\x01 \x03(\v2\x11.parley.v1.ReportR\areports\"l\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\">\n" +
+	"\x12ListUrgentResponse\x12(\n" +
+	"\x06alarms\x18\x01 \x03(\v2\x10.parley.v1.AlarmR\x06alarms\"\xa9\x01\n" +
+	"\x05Alarm\x12\"\n" +
+	"\fconversation\x18\x01 \x01(\tR\fconversation\x12,\n" +
+	"\amessage\x18\x02 \x01(\v2\x12.parley.v1.MessageR\amessage\x12\x18\n" +
+	"\ainvited\x18\x03 \x01(\bR\ainvited\x12\x16\n" +
+	"\x06alerts\x18\x04 \x01(\rR\x06alerts\x12\x1c\n" +
+	"\tselection\x18\x05 \x01(\tR\tselection\"l\n" +
 	"\x11ListAlertsRequest\x12\x12\n" +
 	"\x04room\x18\x01 \x01(\tR\x04room\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x12\n" +
@@ -8673,7 +8773,7 @@ func file_parley_v1_chat_proto_rawDescGZIP() []byte {
 }
 
 var file_parley_v1_chat_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 120)
+var file_parley_v1_chat_proto_msgTypes = make([]protoimpl.MessageInfo, 121)
 var file_parley_v1_chat_proto_goTypes = []any{
 	(Scope)(0),                        // 0: parley.v1.Scope
 	(Role)(0),                         // 1: parley.v1.Role
@@ -8748,228 +8848,231 @@ var file_parley_v1_chat_proto_goTypes = []any{
 	(*PreviewReportResponse)(nil),     // 70: parley.v1.PreviewReportResponse
 	(*ListUrgentRequest)(nil),         // 71: parley.v1.ListUrgentRequest
 	(*ListUrgentResponse)(nil),        // 72: parley.v1.ListUrgentResponse
-	(*ListAlertsRequest)(nil),         // 73: parley.v1.ListAlertsRequest
-	(*ListAlertsResponse)(nil),        // 74: parley.v1.ListAlertsResponse
-	(*Alert)(nil),                     // 75: parley.v1.Alert
-	(*ConfirmAlertsRequest)(nil),      // 76: parley.v1.ConfirmAlertsRequest
-	(*ConfirmAlertsResponse)(nil),     // 77: parley.v1.ConfirmAlertsResponse
-	(*GetPresenceRequest)(nil),        // 78: parley.v1.GetPresenceRequest
-	(*GetPresenceResponse)(nil),       // 79: parley.v1.GetPresenceResponse
-	(*SetProfileRequest)(nil),         // 80: parley.v1.SetProfileRequest
-	(*SetProfileResponse)(nil),        // 81: parley.v1.SetProfileResponse
-	(*GetProfileRequest)(nil),         // 82: parley.v1.GetProfileRequest
-	(*GetProfileResponse)(nil),        // 83: parley.v1.GetProfileResponse
-	(*Device)(nil),                    // 84: parley.v1.Device
-	(*ConfirmByLinkRequest)(nil),      // 85: parley.v1.ConfirmByLinkRequest
-	(*ConfirmByLinkResponse)(nil),     // 86: parley.v1.ConfirmByLinkResponse
-	(*TestDeviceRequest)(nil),         // 87: parley.v1.TestDeviceRequest
-	(*TestDeviceResponse)(nil),        // 88: parley.v1.TestDeviceResponse
-	(*SearchRequest)(nil),             // 89: parley.v1.SearchRequest
-	(*SearchResponse)(nil),            // 90: parley.v1.SearchResponse
-	(*CreateInvitationRequest)(nil),   // 91: parley.v1.CreateInvitationRequest
-	(*CreateInvitationResponse)(nil),  // 92: parley.v1.CreateInvitationResponse
-	(*ListInvitationsRequest)(nil),    // 93: parley.v1.ListInvitationsRequest
-	(*ListInvitationsResponse)(nil),   // 94: parley.v1.ListInvitationsResponse
-	(*Invitation)(nil),                // 95: parley.v1.Invitation
-	(*RevokeInvitationRequest)(nil),   // 96: parley.v1.RevokeInvitationRequest
-	(*RevokeInvitationResponse)(nil),  // 97: parley.v1.RevokeInvitationResponse
-	(*ListAccountsRequest)(nil),       // 98: parley.v1.ListAccountsRequest
-	(*ListAccountsResponse)(nil),      // 99: parley.v1.ListAccountsResponse
-	(*Account)(nil),                   // 100: parley.v1.Account
-	(*SetDisabledRequest)(nil),        // 101: parley.v1.SetDisabledRequest
-	(*SetDisabledResponse)(nil),       // 102: parley.v1.SetDisabledResponse
-	(*EnableBrowserPushRequest)(nil),  // 103: parley.v1.EnableBrowserPushRequest
-	(*EnableBrowserPushResponse)(nil), // 104: parley.v1.EnableBrowserPushResponse
-	(*AllowPushHostRequest)(nil),      // 105: parley.v1.AllowPushHostRequest
-	(*AllowPushHostResponse)(nil),     // 106: parley.v1.AllowPushHostResponse
-	(*CreateResetLinkRequest)(nil),    // 107: parley.v1.CreateResetLinkRequest
-	(*CreateResetLinkResponse)(nil),   // 108: parley.v1.CreateResetLinkResponse
-	(*ResetPasswordRequest)(nil),      // 109: parley.v1.ResetPasswordRequest
-	(*ResetPasswordResponse)(nil),     // 110: parley.v1.ResetPasswordResponse
-	(*BeginSSOLoginRequest)(nil),      // 111: parley.v1.BeginSSOLoginRequest
-	(*BeginSSOLoginResponse)(nil),     // 112: parley.v1.BeginSSOLoginResponse
-	(*FinishSSOLoginRequest)(nil),     // 113: parley.v1.FinishSSOLoginRequest
-	(*FinishSSOLoginResponse)(nil),    // 114: parley.v1.FinishSSOLoginResponse
-	(*SSOLoginRequest)(nil),           // 115: parley.v1.SSOLoginRequest
-	(*SSOLoginResponse)(nil),          // 116: parley.v1.SSOLoginResponse
-	(*LinkSSOIdentityRequest)(nil),    // 117: parley.v1.LinkSSOIdentityRequest
-	(*LinkSSOIdentityResponse)(nil),   // 118: parley.v1.LinkSSOIdentityResponse
-	nil,                               // 119: parley.v1.Message.AttributesEntry
-	nil,                               // 120: parley.v1.SendRequest.AttributesEntry
-	nil,                               // 121: parley.v1.Report.CountsEntry
-	nil,                               // 122: parley.v1.GetProfileResponse.ItemsEntry
-	(*timestamppb.Timestamp)(nil),     // 123: google.protobuf.Timestamp
+	(*Alarm)(nil),                     // 73: parley.v1.Alarm
+	(*ListAlertsRequest)(nil),         // 74: parley.v1.ListAlertsRequest
+	(*ListAlertsResponse)(nil),        // 75: parley.v1.ListAlertsResponse
+	(*Alert)(nil),                     // 76: parley.v1.Alert
+	(*ConfirmAlertsRequest)(nil),      // 77: parley.v1.ConfirmAlertsRequest
+	(*ConfirmAlertsResponse)(nil),     // 78: parley.v1.ConfirmAlertsResponse
+	(*GetPresenceRequest)(nil),        // 79: parley.v1.GetPresenceRequest
+	(*GetPresenceResponse)(nil),       // 80: parley.v1.GetPresenceResponse
+	(*SetProfileRequest)(nil),         // 81: parley.v1.SetProfileRequest
+	(*SetProfileResponse)(nil),        // 82: parley.v1.SetProfileResponse
+	(*GetProfileRequest)(nil),         // 83: parley.v1.GetProfileRequest
+	(*GetProfileResponse)(nil),        // 84: parley.v1.GetProfileResponse
+	(*Device)(nil),                    // 85: parley.v1.Device
+	(*ConfirmByLinkRequest)(nil),      // 86: parley.v1.ConfirmByLinkRequest
+	(*ConfirmByLinkResponse)(nil),     // 87: parley.v1.ConfirmByLinkResponse
+	(*TestDeviceRequest)(nil),         // 88: parley.v1.TestDeviceRequest
+	(*TestDeviceResponse)(nil),        // 89: parley.v1.TestDeviceResponse
+	(*SearchRequest)(nil),             // 90: parley.v1.SearchRequest
+	(*SearchResponse)(nil),            // 91: parley.v1.SearchResponse
+	(*CreateInvitationRequest)(nil),   // 92: parley.v1.CreateInvitationRequest
+	(*CreateInvitationResponse)(nil),  // 93: parley.v1.CreateInvitationResponse
+	(*ListInvitationsRequest)(nil),    // 94: parley.v1.ListInvitationsRequest
+	(*ListInvitationsResponse)(nil),   // 95: parley.v1.ListInvitationsResponse
+	(*Invitation)(nil),                // 96: parley.v1.Invitation
+	(*RevokeInvitationRequest)(nil),   // 97: parley.v1.RevokeInvitationRequest
+	(*RevokeInvitationResponse)(nil),  // 98: parley.v1.RevokeInvitationResponse
+	(*ListAccountsRequest)(nil),       // 99: parley.v1.ListAccountsRequest
+	(*ListAccountsResponse)(nil),      // 100: parley.v1.ListAccountsResponse
+	(*Account)(nil),                   // 101: parley.v1.Account
+	(*SetDisabledRequest)(nil),        // 102: parley.v1.SetDisabledRequest
+	(*SetDisabledResponse)(nil),       // 103: parley.v1.SetDisabledResponse
+	(*EnableBrowserPushRequest)(nil),  // 104: parley.v1.EnableBrowserPushRequest
+	(*EnableBrowserPushResponse)(nil), // 105: parley.v1.EnableBrowserPushResponse
+	(*AllowPushHostRequest)(nil),      // 106: parley.v1.AllowPushHostRequest
+	(*AllowPushHostResponse)(nil),     // 107: parley.v1.AllowPushHostResponse
+	(*CreateResetLinkRequest)(nil),    // 108: parley.v1.CreateResetLinkRequest
+	(*CreateResetLinkResponse)(nil),   // 109: parley.v1.CreateResetLinkResponse
+	(*ResetPasswordRequest)(nil),      // 110: parley.v1.ResetPasswordRequest
+	(*ResetPasswordResponse)(nil),     // 111: parley.v1.ResetPasswordResponse
+	(*BeginSSOLoginRequest)(nil),      // 112: parley.v1.BeginSSOLoginRequest
+	(*BeginSSOLoginResponse)(nil),     // 113: parley.v1.BeginSSOLoginResponse
+	(*FinishSSOLoginRequest)(nil),     // 114: parley.v1.FinishSSOLoginRequest
+	(*FinishSSOLoginResponse)(nil),    // 115: parley.v1.FinishSSOLoginResponse
+	(*SSOLoginRequest)(nil),           // 116: parley.v1.SSOLoginRequest
+	(*SSOLoginResponse)(nil),          // 117: parley.v1.SSOLoginResponse
+	(*LinkSSOIdentityRequest)(nil),    // 118: parley.v1.LinkSSOIdentityRequest
+	(*LinkSSOIdentityResponse)(nil),   // 119: parley.v1.LinkSSOIdentityResponse
+	nil,                               // 120: parley.v1.Message.AttributesEntry
+	nil,                               // 121: parley.v1.SendRequest.AttributesEntry
+	nil,                               // 122: parley.v1.Report.CountsEntry
+	nil,                               // 123: parley.v1.GetProfileResponse.ItemsEntry
+	(*timestamppb.Timestamp)(nil),     // 124: google.protobuf.Timestamp
 }
 var file_parley_v1_chat_proto_depIdxs = []int32{
-	123, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
-	119, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
+	124, // 0: parley.v1.Message.time:type_name -> google.protobuf.Timestamp
+	120, // 1: parley.v1.Message.attributes:type_name -> parley.v1.Message.AttributesEntry
 	3,   // 2: parley.v1.CreateUserRequest.once:type_name -> parley.v1.Once
 	3,   // 3: parley.v1.DeleteUserRequest.once:type_name -> parley.v1.Once
 	3,   // 4: parley.v1.SendRequest.once:type_name -> parley.v1.Once
-	120, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
+	121, // 5: parley.v1.SendRequest.attributes:type_name -> parley.v1.SendRequest.AttributesEntry
 	4,   // 6: parley.v1.InboxResponse.messages:type_name -> parley.v1.Message
 	3,   // 7: parley.v1.AckRequest.once:type_name -> parley.v1.Once
 	4,   // 8: parley.v1.WatchResponse.message:type_name -> parley.v1.Message
 	19,  // 9: parley.v1.WatchResponse.event:type_name -> parley.v1.Event
-	123, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
+	124, // 10: parley.v1.Event.time:type_name -> google.protobuf.Timestamp
 	2,   // 11: parley.v1.Event.role:type_name -> parley.v1.RoomRole
 	2,   // 12: parley.v1.Event.previous_role:type_name -> parley.v1.RoomRole
 	42,  // 13: parley.v1.Event.settings:type_name -> parley.v1.RoomSettings
-	0,   // 14: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
-	123, // 15: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
-	0,   // 16: parley.v1.Token.scope:type_name -> parley.v1.Scope
-	123, // 17: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	26,  // 18: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
-	3,   // 19: parley.v1.AdoptWebhookRequest.once:type_name -> parley.v1.Once
-	41,  // 20: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
-	40,  // 21: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
-	39,  // 22: parley.v1.ClusterStatusResponse.round_trips:type_name -> parley.v1.RoundTrip
-	123, // 23: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
-	1,   // 24: parley.v1.Member.role:type_name -> parley.v1.Role
-	2,   // 25: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
-	42,  // 26: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
-	3,   // 27: parley.v1.CreateRoomRequest.once:type_name -> parley.v1.Once
-	46,  // 28: parley.v1.SetRoomRequest.settings:type_name -> parley.v1.RoomChange
-	3,   // 29: parley.v1.SetRoomRequest.once:type_name -> parley.v1.Once
-	3,   // 30: parley.v1.DeleteRoomRequest.once:type_name -> parley.v1.Once
-	2,   // 31: parley.v1.SetRoleRequest.role:type_name -> parley.v1.RoomRole
-	3,   // 32: parley.v1.SetRoleRequest.once:type_name -> parley.v1.Once
-	55,  // 33: parley.v1.ListRoomsResponse.rooms:type_name -> parley.v1.RoomSummary
-	42,  // 34: parley.v1.RoomSummary.settings:type_name -> parley.v1.RoomSettings
-	42,  // 35: parley.v1.GetRoomResponse.settings:type_name -> parley.v1.RoomSettings
-	43,  // 36: parley.v1.GetRoomResponse.members:type_name -> parley.v1.RoomMember
-	4,   // 37: parley.v1.HistoryResponse.messages:type_name -> parley.v1.Message
-	4,   // 38: parley.v1.Conversation.last:type_name -> parley.v1.Message
-	61,  // 39: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
-	3,   // 40: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
-	4,   // 41: parley.v1.Report.message:type_name -> parley.v1.Message
-	66,  // 42: parley.v1.Report.recipients:type_name -> parley.v1.Recipient
-	121, // 43: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
-	123, // 44: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
-	65,  // 45: parley.v1.GetReportResponse.report:type_name -> parley.v1.Report
-	65,  // 46: parley.v1.PreviewReportResponse.report:type_name -> parley.v1.Report
-	65,  // 47: parley.v1.ListUrgentResponse.reports:type_name -> parley.v1.Report
-	75,  // 48: parley.v1.ListAlertsResponse.alerts:type_name -> parley.v1.Alert
-	123, // 49: parley.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	123, // 50: parley.v1.Alert.confirmed_at:type_name -> google.protobuf.Timestamp
-	3,   // 51: parley.v1.ConfirmAlertsRequest.once:type_name -> parley.v1.Once
-	3,   // 52: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
-	122, // 53: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
-	84,  // 54: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
-	123, // 55: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
-	4,   // 56: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
-	123, // 57: parley.v1.CreateInvitationResponse.expires:type_name -> google.protobuf.Timestamp
-	95,  // 58: parley.v1.ListInvitationsResponse.invitations:type_name -> parley.v1.Invitation
-	123, // 59: parley.v1.Invitation.expires:type_name -> google.protobuf.Timestamp
-	3,   // 60: parley.v1.RevokeInvitationRequest.once:type_name -> parley.v1.Once
-	100, // 61: parley.v1.ListAccountsResponse.accounts:type_name -> parley.v1.Account
-	123, // 62: parley.v1.Account.reset_expires:type_name -> google.protobuf.Timestamp
-	3,   // 63: parley.v1.SetDisabledRequest.once:type_name -> parley.v1.Once
-	123, // 64: parley.v1.CreateResetLinkResponse.expires:type_name -> google.protobuf.Timestamp
-	3,   // 65: parley.v1.ResetPasswordRequest.once:type_name -> parley.v1.Once
-	5,   // 66: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
-	7,   // 67: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
-	9,   // 68: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
-	11,  // 69: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
-	13,  // 70: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
-	15,  // 71: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
-	17,  // 72: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
-	20,  // 73: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
-	22,  // 74: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
-	24,  // 75: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
-	27,  // 76: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
-	29,  // 77: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
-	31,  // 78: parley.v1.ChatService.AdoptWebhook:input_type -> parley.v1.AdoptWebhookRequest
-	33,  // 79: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
-	35,  // 80: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
-	44,  // 81: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
-	47,  // 82: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
-	49,  // 83: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
-	51,  // 84: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
-	53,  // 85: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
-	56,  // 86: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
-	58,  // 87: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
-	89,  // 88: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
-	60,  // 89: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
-	78,  // 90: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
-	63,  // 91: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
-	67,  // 92: parley.v1.ChatService.GetReport:input_type -> parley.v1.GetReportRequest
-	69,  // 93: parley.v1.ChatService.PreviewReport:input_type -> parley.v1.PreviewReportRequest
-	71,  // 94: parley.v1.ChatService.ListUrgent:input_type -> parley.v1.ListUrgentRequest
-	73,  // 95: parley.v1.ChatService.ListAlerts:input_type -> parley.v1.ListAlertsRequest
-	76,  // 96: parley.v1.ChatService.ConfirmAlerts:input_type -> parley.v1.ConfirmAlertsRequest
-	80,  // 97: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
-	82,  // 98: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
-	87,  // 99: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
-	85,  // 100: parley.v1.ChatService.ConfirmByLink:input_type -> parley.v1.ConfirmByLinkRequest
-	91,  // 101: parley.v1.ChatService.CreateInvitation:input_type -> parley.v1.CreateInvitationRequest
-	93,  // 102: parley.v1.ChatService.ListInvitations:input_type -> parley.v1.ListInvitationsRequest
-	96,  // 103: parley.v1.ChatService.RevokeInvitation:input_type -> parley.v1.RevokeInvitationRequest
-	98,  // 104: parley.v1.ChatService.ListAccounts:input_type -> parley.v1.ListAccountsRequest
-	101, // 105: parley.v1.ChatService.SetDisabled:input_type -> parley.v1.SetDisabledRequest
-	103, // 106: parley.v1.ChatService.EnableBrowserPush:input_type -> parley.v1.EnableBrowserPushRequest
-	105, // 107: parley.v1.ChatService.AllowPushHost:input_type -> parley.v1.AllowPushHostRequest
-	107, // 108: parley.v1.ChatService.CreateResetLink:input_type -> parley.v1.CreateResetLinkRequest
-	109, // 109: parley.v1.ChatService.ResetPassword:input_type -> parley.v1.ResetPasswordRequest
-	111, // 110: parley.v1.ChatService.BeginSSOLogin:input_type -> parley.v1.BeginSSOLoginRequest
-	113, // 111: parley.v1.ChatService.FinishSSOLogin:input_type -> parley.v1.FinishSSOLoginRequest
-	115, // 112: parley.v1.ChatService.SSOLogin:input_type -> parley.v1.SSOLoginRequest
-	117, // 113: parley.v1.ChatService.LinkSSOIdentity:input_type -> parley.v1.LinkSSOIdentityRequest
-	37,  // 114: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
-	6,   // 115: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
-	8,   // 116: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
-	10,  // 117: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
-	12,  // 118: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
-	14,  // 119: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
-	16,  // 120: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
-	18,  // 121: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
-	21,  // 122: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
-	23,  // 123: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
-	25,  // 124: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
-	28,  // 125: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
-	30,  // 126: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
-	32,  // 127: parley.v1.ChatService.AdoptWebhook:output_type -> parley.v1.AdoptWebhookResponse
-	34,  // 128: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
-	36,  // 129: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
-	45,  // 130: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
-	48,  // 131: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
-	50,  // 132: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
-	52,  // 133: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
-	54,  // 134: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
-	57,  // 135: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
-	59,  // 136: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
-	90,  // 137: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
-	62,  // 138: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
-	79,  // 139: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
-	64,  // 140: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
-	68,  // 141: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
-	70,  // 142: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
-	72,  // 143: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
-	74,  // 144: parley.v1.ChatService.ListAlerts:output_type -> parley.v1.ListAlertsResponse
-	77,  // 145: parley.v1.ChatService.ConfirmAlerts:output_type -> parley.v1.ConfirmAlertsResponse
-	81,  // 146: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
-	83,  // 147: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
-	88,  // 148: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
-	86,  // 149: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
-	92,  // 150: parley.v1.ChatService.CreateInvitation:output_type -> parley.v1.CreateInvitationResponse
-	94,  // 151: parley.v1.ChatService.ListInvitations:output_type -> parley.v1.ListInvitationsResponse
-	97,  // 152: parley.v1.ChatService.RevokeInvitation:output_type -> parley.v1.RevokeInvitationResponse
-	99,  // 153: parley.v1.ChatService.ListAccounts:output_type -> parley.v1.ListAccountsResponse
-	102, // 154: parley.v1.ChatService.SetDisabled:output_type -> parley.v1.SetDisabledResponse
-	104, // 155: parley.v1.ChatService.EnableBrowserPush:output_type -> parley.v1.EnableBrowserPushResponse
-	106, // 156: parley.v1.ChatService.AllowPushHost:output_type -> parley.v1.AllowPushHostResponse
-	108, // 157: parley.v1.ChatService.CreateResetLink:output_type -> parley.v1.CreateResetLinkResponse
-	110, // 158: parley.v1.ChatService.ResetPassword:output_type -> parley.v1.ResetPasswordResponse
-	112, // 159: parley.v1.ChatService.BeginSSOLogin:output_type -> parley.v1.BeginSSOLoginResponse
-	114, // 160: parley.v1.ChatService.FinishSSOLogin:output_type -> parley.v1.FinishSSOLoginResponse
-	116, // 161: parley.v1.ChatService.SSOLogin:output_type -> parley.v1.SSOLoginResponse
-	118, // 162: parley.v1.ChatService.LinkSSOIdentity:output_type -> parley.v1.LinkSSOIdentityResponse
-	38,  // 163: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
-	115, // [115:164] is the sub-list for method output_type
-	66,  // [66:115] is the sub-list for method input_type
-	66,  // [66:66] is the sub-list for extension type_name
-	66,  // [66:66] is the sub-list for extension extendee
-	0,   // [0:66] is the sub-list for field type_name
+	73,  // 14: parley.v1.Event.alarms:type_name -> parley.v1.Alarm
+	0,   // 15: parley.v1.IssueTokenRequest.scope:type_name -> parley.v1.Scope
+	124, // 16: parley.v1.IssueTokenRequest.expires:type_name -> google.protobuf.Timestamp
+	0,   // 17: parley.v1.Token.scope:type_name -> parley.v1.Scope
+	124, // 18: parley.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	26,  // 19: parley.v1.ListTokensResponse.tokens:type_name -> parley.v1.Token
+	3,   // 20: parley.v1.AdoptWebhookRequest.once:type_name -> parley.v1.Once
+	41,  // 21: parley.v1.ClusterStatusResponse.members:type_name -> parley.v1.Member
+	40,  // 22: parley.v1.ClusterStatusResponse.elections:type_name -> parley.v1.Election
+	39,  // 23: parley.v1.ClusterStatusResponse.round_trips:type_name -> parley.v1.RoundTrip
+	124, // 24: parley.v1.Election.time:type_name -> google.protobuf.Timestamp
+	1,   // 25: parley.v1.Member.role:type_name -> parley.v1.Role
+	2,   // 26: parley.v1.RoomMember.role:type_name -> parley.v1.RoomRole
+	42,  // 27: parley.v1.CreateRoomRequest.settings:type_name -> parley.v1.RoomSettings
+	3,   // 28: parley.v1.CreateRoomRequest.once:type_name -> parley.v1.Once
+	46,  // 29: parley.v1.SetRoomRequest.settings:type_name -> parley.v1.RoomChange
+	3,   // 30: parley.v1.SetRoomRequest.once:type_name -> parley.v1.Once
+	3,   // 31: parley.v1.DeleteRoomRequest.once:type_name -> parley.v1.Once
+	2,   // 32: parley.v1.SetRoleRequest.role:type_name -> parley.v1.RoomRole
+	3,   // 33: parley.v1.SetRoleRequest.once:type_name -> parley.v1.Once
+	55,  // 34: parley.v1.ListRoomsResponse.rooms:type_name -> parley.v1.RoomSummary
+	42,  // 35: parley.v1.RoomSummary.settings:type_name -> parley.v1.RoomSettings
+	42,  // 36: parley.v1.GetRoomResponse.settings:type_name -> parley.v1.RoomSettings
+	43,  // 37: parley.v1.GetRoomResponse.members:type_name -> parley.v1.RoomMember
+	4,   // 38: parley.v1.HistoryResponse.messages:type_name -> parley.v1.Message
+	4,   // 39: parley.v1.Conversation.last:type_name -> parley.v1.Message
+	61,  // 40: parley.v1.ListConversationsResponse.conversations:type_name -> parley.v1.Conversation
+	3,   // 41: parley.v1.MarkRequest.once:type_name -> parley.v1.Once
+	4,   // 42: parley.v1.Report.message:type_name -> parley.v1.Message
+	66,  // 43: parley.v1.Report.recipients:type_name -> parley.v1.Recipient
+	122, // 44: parley.v1.Report.counts:type_name -> parley.v1.Report.CountsEntry
+	124, // 45: parley.v1.Report.escalates_at:type_name -> google.protobuf.Timestamp
+	65,  // 46: parley.v1.GetReportResponse.report:type_name -> parley.v1.Report
+	65,  // 47: parley.v1.PreviewReportResponse.report:type_name -> parley.v1.Report
+	73,  // 48: parley.v1.ListUrgentResponse.alarms:type_name -> parley.v1.Alarm
+	4,   // 49: parley.v1.Alarm.message:type_name -> parley.v1.Message
+	76,  // 50: parley.v1.ListAlertsResponse.alerts:type_name -> parley.v1.Alert
+	124, // 51: parley.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	124, // 52: parley.v1.Alert.confirmed_at:type_name -> google.protobuf.Timestamp
+	3,   // 53: parley.v1.ConfirmAlertsRequest.once:type_name -> parley.v1.Once
+	3,   // 54: parley.v1.SetProfileRequest.once:type_name -> parley.v1.Once
+	123, // 55: parley.v1.GetProfileResponse.items:type_name -> parley.v1.GetProfileResponse.ItemsEntry
+	85,  // 56: parley.v1.GetProfileResponse.devices:type_name -> parley.v1.Device
+	124, // 57: parley.v1.Device.failing_since:type_name -> google.protobuf.Timestamp
+	4,   // 58: parley.v1.SearchResponse.messages:type_name -> parley.v1.Message
+	124, // 59: parley.v1.CreateInvitationResponse.expires:type_name -> google.protobuf.Timestamp
+	96,  // 60: parley.v1.ListInvitationsResponse.invitations:type_name -> parley.v1.Invitation
+	124, // 61: parley.v1.Invitation.expires:type_name -> google.protobuf.Timestamp
+	3,   // 62: parley.v1.RevokeInvitationRequest.once:type_name -> parley.v1.Once
+	101, // 63: parley.v1.ListAccountsResponse.accounts:type_name -> parley.v1.Account
+	124, // 64: parley.v1.Account.reset_expires:type_name -> google.protobuf.Timestamp
+	3,   // 65: parley.v1.SetDisabledRequest.once:type_name -> parley.v1.Once
+	124, // 66: parley.v1.CreateResetLinkResponse.expires:type_name -> google.protobuf.Timestamp
+	3,   // 67: parley.v1.ResetPasswordRequest.once:type_name -> parley.v1.Once
+	5,   // 68: parley.v1.ChatService.CreateUser:input_type -> parley.v1.CreateUserRequest
+	7,   // 69: parley.v1.ChatService.DeleteUser:input_type -> parley.v1.DeleteUserRequest
+	9,   // 70: parley.v1.ChatService.ListUsers:input_type -> parley.v1.ListUsersRequest
+	11,  // 71: parley.v1.ChatService.Send:input_type -> parley.v1.SendRequest
+	13,  // 72: parley.v1.ChatService.Inbox:input_type -> parley.v1.InboxRequest
+	15,  // 73: parley.v1.ChatService.Ack:input_type -> parley.v1.AckRequest
+	17,  // 74: parley.v1.ChatService.Watch:input_type -> parley.v1.WatchRequest
+	20,  // 75: parley.v1.ChatService.OpenSession:input_type -> parley.v1.OpenSessionRequest
+	22,  // 76: parley.v1.ChatService.SetPassword:input_type -> parley.v1.SetPasswordRequest
+	24,  // 77: parley.v1.ChatService.IssueToken:input_type -> parley.v1.IssueTokenRequest
+	27,  // 78: parley.v1.ChatService.ListTokens:input_type -> parley.v1.ListTokensRequest
+	29,  // 79: parley.v1.ChatService.RevokeToken:input_type -> parley.v1.RevokeTokenRequest
+	31,  // 80: parley.v1.ChatService.AdoptWebhook:input_type -> parley.v1.AdoptWebhookRequest
+	33,  // 81: parley.v1.ChatService.GetTicket:input_type -> parley.v1.GetTicketRequest
+	35,  // 82: parley.v1.ChatService.GetPolicy:input_type -> parley.v1.GetPolicyRequest
+	44,  // 83: parley.v1.ChatService.CreateRoom:input_type -> parley.v1.CreateRoomRequest
+	47,  // 84: parley.v1.ChatService.SetRoom:input_type -> parley.v1.SetRoomRequest
+	49,  // 85: parley.v1.ChatService.DeleteRoom:input_type -> parley.v1.DeleteRoomRequest
+	51,  // 86: parley.v1.ChatService.SetRole:input_type -> parley.v1.SetRoleRequest
+	53,  // 87: parley.v1.ChatService.ListRooms:input_type -> parley.v1.ListRoomsRequest
+	56,  // 88: parley.v1.ChatService.GetRoom:input_type -> parley.v1.GetRoomRequest
+	58,  // 89: parley.v1.ChatService.History:input_type -> parley.v1.HistoryRequest
+	90,  // 90: parley.v1.ChatService.Search:input_type -> parley.v1.SearchRequest
+	60,  // 91: parley.v1.ChatService.ListConversations:input_type -> parley.v1.ListConversationsRequest
+	79,  // 92: parley.v1.ChatService.GetPresence:input_type -> parley.v1.GetPresenceRequest
+	63,  // 93: parley.v1.ChatService.Mark:input_type -> parley.v1.MarkRequest
+	67,  // 94: parley.v1.ChatService.GetReport:input_type -> parley.v1.GetReportRequest
+	69,  // 95: parley.v1.ChatService.PreviewReport:input_type -> parley.v1.PreviewReportRequest
+	71,  // 96: parley.v1.ChatService.ListUrgent:input_type -> parley.v1.ListUrgentRequest
+	74,  // 97: parley.v1.ChatService.ListAlerts:input_type -> parley.v1.ListAlertsRequest
+	77,  // 98: parley.v1.ChatService.ConfirmAlerts:input_type -> parley.v1.ConfirmAlertsRequest
+	81,  // 99: parley.v1.ChatService.SetProfile:input_type -> parley.v1.SetProfileRequest
+	83,  // 100: parley.v1.ChatService.GetProfile:input_type -> parley.v1.GetProfileRequest
+	88,  // 101: parley.v1.ChatService.TestDevice:input_type -> parley.v1.TestDeviceRequest
+	86,  // 102: parley.v1.ChatService.ConfirmByLink:input_type -> parley.v1.ConfirmByLinkRequest
+	92,  // 103: parley.v1.ChatService.CreateInvitation:input_type -> parley.v1.CreateInvitationRequest
+	94,  // 104: parley.v1.ChatService.ListInvitations:input_type -> parley.v1.ListInvitationsRequest
+	97,  // 105: parley.v1.ChatService.RevokeInvitation:input_type -> parley.v1.RevokeInvitationRequest
+	99,  // 106: parley.v1.ChatService.ListAccounts:input_type -> parley.v1.ListAccountsRequest
+	102, // 107: parley.v1.ChatService.SetDisabled:input_type -> parley.v1.SetDisabledRequest
+	104, // 108: parley.v1.ChatService.EnableBrowserPush:input_type -> parley.v1.EnableBrowserPushRequest
+	106, // 109: parley.v1.ChatService.AllowPushHost:input_type -> parley.v1.AllowPushHostRequest
+	108, // 110: parley.v1.ChatService.CreateResetLink:input_type -> parley.v1.CreateResetLinkRequest
+	110, // 111: parley.v1.ChatService.ResetPassword:input_type -> parley.v1.ResetPasswordRequest
+	112, // 112: parley.v1.ChatService.BeginSSOLogin:input_type -> parley.v1.BeginSSOLoginRequest
+	114, // 113: parley.v1.ChatService.FinishSSOLogin:input_type -> parley.v1.FinishSSOLoginRequest
+	116, // 114: parley.v1.ChatService.SSOLogin:input_type -> parley.v1.SSOLoginRequest
+	118, // 115: parley.v1.ChatService.LinkSSOIdentity:input_type -> parley.v1.LinkSSOIdentityRequest
+	37,  // 116: parley.v1.ChatService.ClusterStatus:input_type -> parley.v1.ClusterStatusRequest
+	6,   // 117: parley.v1.ChatService.CreateUser:output_type -> parley.v1.CreateUserResponse
+	8,   // 118: parley.v1.ChatService.DeleteUser:output_type -> parley.v1.DeleteUserResponse
+	10,  // 119: parley.v1.ChatService.ListUsers:output_type -> parley.v1.ListUsersResponse
+	12,  // 120: parley.v1.ChatService.Send:output_type -> parley.v1.SendResponse
+	14,  // 121: parley.v1.ChatService.Inbox:output_type -> parley.v1.InboxResponse
+	16,  // 122: parley.v1.ChatService.Ack:output_type -> parley.v1.AckResponse
+	18,  // 123: parley.v1.ChatService.Watch:output_type -> parley.v1.WatchResponse
+	21,  // 124: parley.v1.ChatService.OpenSession:output_type -> parley.v1.OpenSessionResponse
+	23,  // 125: parley.v1.ChatService.SetPassword:output_type -> parley.v1.SetPasswordResponse
+	25,  // 126: parley.v1.ChatService.IssueToken:output_type -> parley.v1.IssueTokenResponse
+	28,  // 127: parley.v1.ChatService.ListTokens:output_type -> parley.v1.ListTokensResponse
+	30,  // 128: parley.v1.ChatService.RevokeToken:output_type -> parley.v1.RevokeTokenResponse
+	32,  // 129: parley.v1.ChatService.AdoptWebhook:output_type -> parley.v1.AdoptWebhookResponse
+	34,  // 130: parley.v1.ChatService.GetTicket:output_type -> parley.v1.GetTicketResponse
+	36,  // 131: parley.v1.ChatService.GetPolicy:output_type -> parley.v1.GetPolicyResponse
+	45,  // 132: parley.v1.ChatService.CreateRoom:output_type -> parley.v1.CreateRoomResponse
+	48,  // 133: parley.v1.ChatService.SetRoom:output_type -> parley.v1.SetRoomResponse
+	50,  // 134: parley.v1.ChatService.DeleteRoom:output_type -> parley.v1.DeleteRoomResponse
+	52,  // 135: parley.v1.ChatService.SetRole:output_type -> parley.v1.SetRoleResponse
+	54,  // 136: parley.v1.ChatService.ListRooms:output_type -> parley.v1.ListRoomsResponse
+	57,  // 137: parley.v1.ChatService.GetRoom:output_type -> parley.v1.GetRoomResponse
+	59,  // 138: parley.v1.ChatService.History:output_type -> parley.v1.HistoryResponse
+	91,  // 139: parley.v1.ChatService.Search:output_type -> parley.v1.SearchResponse
+	62,  // 140: parley.v1.ChatService.ListConversations:output_type -> parley.v1.ListConversationsResponse
+	80,  // 141: parley.v1.ChatService.GetPresence:output_type -> parley.v1.GetPresenceResponse
+	64,  // 142: parley.v1.ChatService.Mark:output_type -> parley.v1.MarkResponse
+	68,  // 143: parley.v1.ChatService.GetReport:output_type -> parley.v1.GetReportResponse
+	70,  // 144: parley.v1.ChatService.PreviewReport:output_type -> parley.v1.PreviewReportResponse
+	72,  // 145: parley.v1.ChatService.ListUrgent:output_type -> parley.v1.ListUrgentResponse
+	75,  // 146: parley.v1.ChatService.ListAlerts:output_type -> parley.v1.ListAlertsResponse
+	78,  // 147: parley.v1.ChatService.ConfirmAlerts:output_type -> parley.v1.ConfirmAlertsResponse
+	82,  // 148: parley.v1.ChatService.SetProfile:output_type -> parley.v1.SetProfileResponse
+	84,  // 149: parley.v1.ChatService.GetProfile:output_type -> parley.v1.GetProfileResponse
+	89,  // 150: parley.v1.ChatService.TestDevice:output_type -> parley.v1.TestDeviceResponse
+	87,  // 151: parley.v1.ChatService.ConfirmByLink:output_type -> parley.v1.ConfirmByLinkResponse
+	93,  // 152: parley.v1.ChatService.CreateInvitation:output_type -> parley.v1.CreateInvitationResponse
+	95,  // 153: parley.v1.ChatService.ListInvitations:output_type -> parley.v1.ListInvitationsResponse
+	98,  // 154: parley.v1.ChatService.RevokeInvitation:output_type -> parley.v1.RevokeInvitationResponse
+	100, // 155: parley.v1.ChatService.ListAccounts:output_type -> parley.v1.ListAccountsResponse
+	103, // 156: parley.v1.ChatService.SetDisabled:output_type -> parley.v1.SetDisabledResponse
+	105, // 157: parley.v1.ChatService.EnableBrowserPush:output_type -> parley.v1.EnableBrowserPushResponse
+	107, // 158: parley.v1.ChatService.AllowPushHost:output_type -> parley.v1.AllowPushHostResponse
+	109, // 159: parley.v1.ChatService.CreateResetLink:output_type -> parley.v1.CreateResetLinkResponse
+	111, // 160: parley.v1.ChatService.ResetPassword:output_type -> parley.v1.ResetPasswordResponse
+	113, // 161: parley.v1.ChatService.BeginSSOLogin:output_type -> parley.v1.BeginSSOLoginResponse
+	115, // 162: parley.v1.ChatService.FinishSSOLogin:output_type -> parley.v1.FinishSSOLoginResponse
+	117, // 163: parley.v1.ChatService.SSOLogin:output_type -> parley.v1.SSOLoginResponse
+	119, // 164: parley.v1.ChatService.LinkSSOIdentity:output_type -> parley.v1.LinkSSOIdentityResponse
+	38,  // 165: parley.v1.ChatService.ClusterStatus:output_type -> parley.v1.ClusterStatusResponse
+	117, // [117:166] is the sub-list for method output_type
+	68,  // [68:117] is the sub-list for method input_type
+	68,  // [68:68] is the sub-list for extension type_name
+	68,  // [68:68] is the sub-list for extension extendee
+	0,   // [0:68] is the sub-list for field type_name
 }
 
 func init() { file_parley_v1_chat_proto_init() }
@@ -8979,15 +9082,15 @@ func file_parley_v1_chat_proto_init() {
 	}
 	file_parley_v1_chat_proto_msgTypes[43].OneofWrappers = []any{}
 	file_parley_v1_chat_proto_msgTypes[48].OneofWrappers = []any{}
-	file_parley_v1_chat_proto_msgTypes[77].OneofWrappers = []any{}
-	file_parley_v1_chat_proto_msgTypes[98].OneofWrappers = []any{}
+	file_parley_v1_chat_proto_msgTypes[78].OneofWrappers = []any{}
+	file_parley_v1_chat_proto_msgTypes[99].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_parley_v1_chat_proto_rawDesc), len(file_parley_v1_chat_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   120,
+			NumMessages:   121,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -61,17 +61,17 @@ func (c *chat) showUrgent(ctx context.Context, user string) {
 	if err != nil {
 		return
 	}
-	reports, deferred := c.alarms.Update(r.Reports, time.Now())
+	due, deferred := c.alarms.Update(r.Alarms, time.Now())
 	if deferred {
 		c.alarms.checkSoon()
 	}
 	var lines []string
-	for _, report := range reports {
-		m := *report.Message
+	for _, a := range due {
+		m := *a.Message
 		lines = append(lines, formatTime(m.Time)+" URGENT: "+describeUrgent(m)+" -- type /confirm to take it")
-		c.recent.add(m, report.Conversation)
+		c.recent.add(m, a.Conversation)
 	}
-	c.screen.urgent(len(r.Reports), lines)
+	c.screen.urgent(len(r.Alarms), lines)
 }
 
 // affectsUrgent reports whether an event can change which urgent messages wait for the user.
@@ -82,20 +82,20 @@ func affectsUrgent(e *parley.Event) bool {
 // confirm confirms an urgent message, or the alerts that the last alarm of a webhook has counted.
 func (c *chat) confirm(ctx context.Context, conversation string) (answer string, err error) {
 	user := c.currentUser()
-	report, err := c.chooseUrgent(ctx, user, conversation)
+	chosen, err := c.chooseUrgent(ctx, user, conversation)
 	if err != nil {
 		return "", err
 	}
-	report = c.alarms.AsShown(report)
-	done, err := confirmReport(ctx, c.session, report, user)
-	c.alarms.Rearm(report)
+	chosen = c.alarms.AsShown(chosen)
+	done, err := confirmAlarm(ctx, c.session, chosen, user)
+	c.alarms.Rearm(chosen)
 	c.alarms.checkSoon()
-	return "ok: " + string(done) + " " + describeUrgent(*report.Message), err
+	return "ok: " + string(done) + " " + describeUrgent(*chosen.Message), err
 }
 
 // chooseUrgent returns what to confirm in a conversation. Without one, it takes the newest that waits for the
 // user, wherever that is, or else one in the open conversation. People come before webhooks.
-func (c *chat) chooseUrgent(ctx context.Context, user, conversation string) (*parley.Report, error) {
+func (c *chat) chooseUrgent(ctx context.Context, user, conversation string) (*parley.Alarm, error) {
 	if conversation != "" {
 		return findUrgent(ctx, c, parley.GetReport{Conversation: conversation, By: user})
 	}
@@ -103,16 +103,16 @@ func (c *chat) chooseUrgent(ctx context.Context, user, conversation string) (*pa
 	switch {
 	case err != nil:
 		return nil, err
-	case len(r.Reports) == 0 && c.conversation == "":
+	case len(r.Alarms) == 0 && c.conversation == "":
 		return nil, parley.Errorf(parley.CodeBadRequest, "no urgent message waits for you")
-	case len(r.Reports) == 0:
+	case len(r.Alarms) == 0:
 		return c.chooseUrgent(ctx, user, c.conversation)
 	}
-	waiting := r.Reports
-	if firstWebhook := slices.IndexFunc(waiting, func(r parley.Report) bool { return r.Alerts > 0 }); firstWebhook > 0 {
+	waiting := r.Alarms
+	if firstWebhook := slices.IndexFunc(waiting, func(a parley.Alarm) bool { return a.Alerts > 0 }); firstWebhook > 0 {
 		waiting = waiting[:firstWebhook]
 	}
-	return new(slices.MaxFunc(waiting, func(a, b parley.Report) int { return cmp.Compare(a.Message.ID, b.Message.ID) })), nil
+	return new(slices.MaxFunc(waiting, func(a, b parley.Alarm) int { return cmp.Compare(a.Message.ID, b.Message.ID) })), nil
 }
 
 // activeEvery is the least time between two reports that the user is at the terminal.

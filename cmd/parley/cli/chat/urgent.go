@@ -258,13 +258,13 @@ those of the given message. 'parley alerts confirm' lets you choose them.`,
 			}
 			return q.RunWithUserName(cmd, func(ctx context.Context, user string, c *client.Client, s cli.Session) error {
 				query.By = user
-				report, err := findUrgent(ctx, c, query)
+				alarm, err := findUrgent(ctx, c, query)
 				if err != nil {
 					return err
 				}
-				verb, err := confirmReport(ctx, s, report, user)
-				out := map[string]any{"to": args[0], "id": report.Message.ID, "state": verb}
-				return q.PrintResult(err, out, "%s %s", verb, describeUrgent(*report.Message))
+				verb, err := confirmAlarm(ctx, s, alarm, user)
+				out := map[string]any{"to": args[0], "id": alarm.Message.ID, "state": verb}
+				return q.PrintResult(err, out, "%s %s", verb, describeUrgent(*alarm.Message))
 			})
 		},
 	}
@@ -272,25 +272,27 @@ those of the given message. 'parley alerts confirm' lets you choose them.`,
 	return cmd
 }
 
-// findUrgent returns the report of what a query names for a confirmation. Of a message whose report is
+// findUrgent returns what a query names for a confirmation. Of a message whose report is
 // forgotten, it has only the ID.
-func findUrgent(ctx context.Context, svc parley.Service, q parley.GetReport) (*parley.Report, error) {
+func findUrgent(ctx context.Context, svc parley.Service, q parley.GetReport) (*parley.Alarm, error) {
 	r, err := getReport(ctx, svc, q)
 	switch {
 	case err == nil && q.ID == 0 && r.State != parley.UrgentOpen:
 		return nil, parley.Errorf(parley.CodeBadRequest, "no urgent message in %s waits for a confirmation; the last one: %v",
 			q.Conversation, r.Outcome).WithReason(parley.ReasonNoSuchUrgentMessage)
 	case q.ID != 0 && parley.ReasonOf(err) == parley.ReasonNoSuchReport:
-		return &parley.Report{Conversation: q.Conversation, Message: &parley.Message{ID: q.ID}}, nil
+		return &parley.Alarm{Conversation: q.Conversation, Message: &parley.Message{ID: q.ID}}, nil
+	case err != nil:
+		return nil, err
 	}
-	return r, err
+	return &r.Alarm, nil
 }
 
-// confirmReport confirms what a report is about, or cancels it if it is the user's own message. It returns
+// confirmAlarm confirms what an alarm is about, or cancels it if it is the user's own message. It returns
 // which of the two it has done.
-func confirmReport(ctx context.Context, s cli.Session, r *parley.Report, user string) (parley.UrgentState, error) {
-	_, err := s.Do(ctx, r.Confirmation(user))
-	if name.Same(r.Message.From, user) {
+func confirmAlarm(ctx context.Context, s cli.Session, a *parley.Alarm, user string) (parley.UrgentState, error) {
+	_, err := s.Do(ctx, a.Confirmation(user))
+	if name.Same(a.Message.From, user) {
 		return parley.UrgentCanceled, err
 	}
 	return parley.UrgentConfirmed, err

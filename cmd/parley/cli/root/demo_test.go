@@ -137,16 +137,16 @@ func (v demoVisitor) history() []parley.Message {
 	return v.ask(parley.History{Of: demo.Room}).Messages
 }
 
-// awaitPage waits until the visitor is on call and paged, and returns the report of that alert.
-func (v demoVisitor) awaitPage() parley.Report {
+// awaitPage waits until the visitor is on call and paged, and returns the alarm of that alert.
+func (v demoVisitor) awaitPage() parley.Alarm {
 	v.t.Helper()
-	var reports []parley.Report
+	var alarms []parley.Alarm
 	wait.Until(v.t, "an alert for "+v.name, func() bool {
 		onCall := v.ask(parley.ListAlerts{Room: demo.Room}).Alerts.OnCall
-		reports = v.ask(parley.ListUrgent{User: v.name}).Reports
-		return onCall == v.name && len(reports) == 1
+		alarms = v.ask(parley.ListUrgent{User: v.name}).Alarms
+		return onCall == v.name && len(alarms) == 1
 	})
-	return reports[0]
+	return alarms[0]
 }
 
 // wantAlerts checks the statuses of the room's alerts that fire.
