@@ -71,7 +71,8 @@ func (c Config) withDefaults() Config {
 // FSM is the replicated state machine. Raft applies entries and restores snapshots from a single
 // goroutine. Queries may run concurrently with that, and with each other.
 //
-// The FSM runs one background goroutine, which writes checkpoints. Close stops it.
+// The FSM runs two background goroutines, which write checkpoints and update the search index. Close
+// stops them.
 type FSM struct {
 	cfg  Config
 	path string // path of the checkpoint file
@@ -89,17 +90,21 @@ type FSM struct {
 
 	urgentChanged chan struct{} // see UrgentChanged
 
+	searchIndex  atomic.Pointer[searchIndex]
+	unindexed    chan struct{} // tells the indexer that the checkpoint has changed
+	appliedBytes atomic.Int64  // total size of the applied entries, by which the indexer tells that the node is busy
+
 	snaps *snapshots // Raft's snapshot store, backed by the checkpoint file
 
 	// checkpoints is held while a checkpoint is written or a snapshot replaces the state. It must
 	// be locked before mu.
 	checkpoints sync.Mutex
-	rewrite     *rewrite      // the new file while Compact runs, or nil; protected by checkpoints
-	wake        chan struct{} // asks the checkpointer for a checkpoint
-	stop        chan struct{} // closed by Close to stop the checkpointer
-	stopped     chan struct{} // closed when the checkpointer has exited
-	closing     atomic.Bool   // Close has been called
-	closed      chan struct{} // closed at the end of Close
+	rewrite     *rewrite       // the new file while Compact runs, or nil; protected by checkpoints
+	wake        chan struct{}  // asks the checkpointer for a checkpoint
+	stop        chan struct{}  // closed by Close to stop the background goroutines
+	background  sync.WaitGroup // the checkpointer and the indexer
+	closing     atomic.Bool    // Close has been called
+	closed      chan struct{}  // closed at the end of Close
 
 	// Decoding buffers, reused for each batch by the goroutine that applies entries.
 	entries []decoded
@@ -118,22 +123,24 @@ func Open(cfg Config) (*FSM, error) {
 	if err := f.open(); err != nil {
 		return nil, fmt.Errorf("fsm: %w", err)
 	}
-	go f.checkpointer()
+	f.background.Go(f.checkpointer)
+	f.background.Go(f.indexer)
 	return f, nil
 }
 
 func newFSM(cfg Config) *FSM {
 	f := &FSM{
-		cfg:     cfg.withDefaults(),
-		path:    filepath.Join(cfg.Dir, checkpointName),
-		failed:  make(chan struct{}),
-		wake:    make(chan struct{}, 1),
-		stop:    make(chan struct{}),
-		stopped: make(chan struct{}),
-		closed:  make(chan struct{}),
+		cfg:    cfg.withDefaults(),
+		path:   filepath.Join(cfg.Dir, checkpointName),
+		failed: make(chan struct{}),
+		wake:   make(chan struct{}, 1),
+		stop:   make(chan struct{}),
+		closed: make(chan struct{}),
 
 		urgentChanged: make(chan struct{}, 1),
+		unindexed:     make(chan struct{}, 1),
 	}
+	f.searchIndex.Store(newSearchIndex())
 	f.snaps = &snapshots{fsm: f}
 	return f
 }
@@ -189,7 +196,7 @@ func (f *FSM) Close() error {
 	}
 	defer close(f.closed)
 	close(f.stop)
-	<-f.stopped
+	f.background.Wait()
 	err := f.checkpoint()
 	f.snaps.close()
 	f.once.Do(func() {

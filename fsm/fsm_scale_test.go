@@ -230,12 +230,12 @@ func BenchmarkRooms(b *testing.B) {
 				w.checkpoint()
 			}
 			say(0, 1000)
-			before, file := heap(), w.fileSize()
+			before, file := liveHeap(), w.fileSize()
 			b.ResetTimer()
 			say(0, b.N)
 			b.StopTimer()
 			say(0, 1) // one more checkpoint frees the older delta, which would count as heap
-			b.ReportMetric(float64(heap()-before)/1e6, "heap-MB")
+			b.ReportMetric(float64(liveHeap()-before)/1e6, "heap-MB")
 			b.ReportMetric(float64(w.fileSize()-file)/1e6, "file-MB")
 			all := w.f.history(parley.History{Of: room(0), By: w.name(0), After: 1})
 			middle := all.Messages[0].ID + (parley.MessageID(w.index<<16)-all.Messages[0].ID)/2
@@ -252,7 +252,7 @@ func BenchmarkRooms(b *testing.B) {
 	}
 }
 
-func heap() int64 {
+func liveHeap() int64 {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)

@@ -192,5 +192,6 @@ func (f *FSM) applyEntry(st *state, e decoded) (response any, err error) {
 	}
 	st.index, st.term = e.log.Index, e.log.Term
 	st.active.logged += int64(len(e.log.Data))
+	f.appliedBytes.Add(int64(len(e.log.Data)))
 	return response, nil
 }

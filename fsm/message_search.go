@@ -27,11 +27,15 @@ const (
 	maxWord    = 256                    // bytes of one search word
 	stepBytes  = 32 << 10               // bytes of messages scanned in one step
 	maxEdited  = 100                    // edited messages of one mailbox that a search tracks individually
+
+	// Prefetching costs more than a few lookups in a cached file, so it begins only when a page has taken this long.
+	prefetchAfter = 20 * time.Millisecond
 )
 
-// search computes one page of full-text search results. There is no index: it scans all messages
-// from newest to oldest, in short steps. The scan only yields candidates, and a history query then
-// confirms each one. That query already handles access rights, edits and redactions. See ADR 96.
+// search computes one page of full-text search results. It goes from the newest message to the oldest,
+// in short steps. It scans the messages that the searchIndex does not cover yet, and then looks up those
+// that the index cannot exclude. Both only yield candidates, and a history query then confirms each one.
+// That query already handles access rights, edits and redactions. See ADR 96 and ADR 147.
 type search struct {
 	parley.Search
 	words  match.Words
@@ -42,6 +46,8 @@ type search struct {
 	floor  uint64                                 // ID of the oldest message in any searched mailbox
 	since  int64                                  // Search.Since in Unix nanoseconds; 0 if unset
 	until  int64                                  // Search.Until in Unix nanoseconds; 0 if unset
+	plan   searchPlan
+	began  time.Time
 	ahead  disk.ReadAhead
 
 	// The size scanned and the candidates found in the current step.
@@ -75,15 +81,15 @@ type candidate struct {
 // search returns one page of search results. When the time limit is reached, it returns what it
 // has found so far, and the position from which to continue.
 func (f *FSM) search(q parley.Search, limit time.Duration) parley.Result {
-	end := time.Now().Add(limit)
 	s, r := f.newSearch(q)
 	if s == nil {
 		return r
 	}
+	end := s.began.Add(limit)
 	var others fair.Yielder
 	for size := 0; s.before > s.floor; {
 		others.Yield()
-		if step := f.query(s.scanRecent, s.scanStored); step.Code != parley.CodeOK {
+		if step := f.searchStep(s); step.Code != parley.CodeOK {
 			return step
 		}
 		for _, c := range s.candidates {
@@ -108,6 +114,19 @@ func (f *FSM) search(q parley.Search, limit time.Duration) parley.Result {
 		}
 	}
 	return r
+}
+
+// searchStep moves the cursor of a search, and collects the candidates that it passes.
+func (f *FSM) searchStep(s *search) parley.Result {
+	s.bytes, s.candidates = 0, s.candidates[:0]
+	if s.plan.isSlowerThanScan() {
+		s.plan = searchPlan{}
+	}
+	if s.before > s.plan.end {
+		return f.query(s.scanRecent, s.scanStored)
+	}
+	s.plan.extend(f, s.before)
+	return f.query(func(*state) {}, s.readPlanned)
 }
 
 // continueAt marks a search result as incomplete. The next page has the messages before the given ID.
@@ -135,6 +154,8 @@ func (f *FSM) newSearch(q parley.Search) (*search, parley.Result) {
 		floor:  math.MaxUint64,
 		since:  stampOf(q.Since),
 		until:  stampOf(q.Until),
+		plan:   newSearchPlan(f.searchIndex.Load(), q.Words),
+		began:  time.Now(),
 	}
 	user, _, _ := foldName(q.By, parley.CodeNoSuchUser) // an invalid name folds to "", which no user has
 	incarnation, conversations := f.conversationsOf(user)
@@ -227,6 +248,7 @@ func (s *search) add(st *state, box *mailbox, conversation string) {
 	s.floor = min(s.floor, first&^copyMask)
 	s.before = max(s.before, (last|copyMask)+1)
 	s.boxes[box.incarnation] = searchedMailbox{conversation, s.markLaterEdits(st.editIndexes[box.incarnation], last)}
+	s.plan.add(st, box, n)
 }
 
 // markLaterEdits marks as candidates the messages up to position last that have an edit after it,
@@ -248,11 +270,11 @@ func (s *search) markLaterEdits(l editIndex, last uint64) (maybeEditedUpTo uint6
 // scanRecent begins a step of the search by copying messages from the two deltas. It runs under the
 // state's lock, so it must not match them: a crafted text can take a tenth of a second.
 func (s *search) scanRecent(st *state) {
-	s.bytes, s.candidates, s.recent, s.texts = 0, s.candidates[:0], s.recent[:0], s.texts[:0]
+	s.recent, s.texts = s.recent[:0], s.texts[:0]
 	for _, d := range [...]*delta{st.active, st.older} {
 		for pos, value := range d.mail.before(s.before) {
 			h, text, _ := openRecent(value)
-			if !s.advance(pos, &h, len(text)) {
+			if s.reachesPlan(pos) || !s.advance(pos, &h, len(text)) {
 				return
 			}
 			s.texts = append(s.texts, text...)
@@ -268,7 +290,7 @@ func (s *search) scanStored(tx *bbolt.Tx) (r parley.Result, err error) {
 	for _, m := range s.recent {
 		s.examine(m.id, &m.header, m.text)
 	}
-	if s.bytes >= stepBytes || s.before <= s.floor {
+	if s.bytes >= stepBytes || s.before <= max(s.floor, s.plan.end) {
 		return r, nil
 	}
 	c := checkpoint.Mail.Cursor(tx)
@@ -278,18 +300,74 @@ func (s *search) scanStored(tx *bbolt.Tx) (r parley.Result, err error) {
 	}
 	for key, value := first(); key != nil; key, value = c.Prev() {
 		s.ahead.Before(value)
-		// The checksum is skipped here: the history query verifies those of the candidates.
-		h, text, ok := readHeader(value[checkpoint.ChecksumLen:])
-		if !ok {
-			return r, checkpoint.Mail.Malformed(key)
+		h, text, err := peekMessage(key, value)
+		if err != nil {
+			return r, err
 		}
-		if !s.advance(binary.BigEndian.Uint64(key), &h, len(text)) {
+		if pos := binary.BigEndian.Uint64(key); s.reachesPlan(pos) || !s.advance(pos, &h, len(text)) {
 			return r, nil
 		}
 		s.examine(s.before, &h, text)
 	}
 	s.before = 0
 	return r, nil
+}
+
+// reachesPlan reports whether the scan has arrived at a message that the plan covers. If so, it moves the
+// cursor to where the plan takes over.
+func (s *search) reachesPlan(pos uint64) bool {
+	if pos >= s.plan.end {
+		return false
+	}
+	s.before = min(s.before, s.plan.end)
+	return true
+}
+
+// readPlanned is a step that examines the next messages of the plan. It runs without the lock.
+func (s *search) readPlanned(tx *bbolt.Tx) (r parley.Result, err error) {
+	if len(s.plan.positions) == 0 {
+		s.before = 0
+	}
+	mail, prefetch := checkpoint.Mail.Cursor(tx), time.Since(s.began) > prefetchAfter
+	for ; len(s.plan.positions) > 0; s.plan.positions = s.plan.positions[1:] {
+		pos := s.plan.positions[0]
+		h, text, err := peekMessageAt(mail, pos)
+		if err != nil {
+			return r, err
+		}
+		if h.number == 0 { // dropped since it was planned
+			s.before = pos &^ copyMask
+			continue
+		}
+		if prefetch {
+			s.ahead.Before(text)
+		}
+		if !s.advance(pos, &h, len(text)) {
+			break
+		}
+		s.examine(s.before, &h, text)
+	}
+	return r, nil
+}
+
+// peekMessage is like openMessage, but skips the checksum, which would take a third of a scan's time.
+// The history query verifies those of the candidates.
+func peekMessage(key, value []byte) (h messageHeader, text []byte, err error) {
+	h, text, ok := readHeader(value[checkpoint.ChecksumLen:])
+	if !ok {
+		err = checkpoint.Mail.Malformed(key)
+	}
+	return h, text, err
+}
+
+// peekMessageAt looks up a message for peekMessage. The header is zero if the checkpoint has no such message.
+func peekMessageAt(mail *bbolt.Cursor, pos uint64) (h messageHeader, text []byte, err error) {
+	var buf [8]byte
+	wanted := mailKey(buf[:0], pos)
+	if key, value := mail.Seek(wanted); bytes.Equal(key, wanted) {
+		return peekMessage(key, value)
+	}
+	return messageHeader{}, nil, nil
 }
 
 // advance moves the cursor to the next older message, whose text has size bytes. It returns false if

@@ -11,8 +11,8 @@ import (
 	"github.com/parley-chat/parley/api/parley"
 )
 
-// BenchmarkSearch scans messages of 3 to 20 words in several scripts, with queries that find nothing.
-// For ten million messages in 5 s, a message may take 500 ns.
+// BenchmarkSearch searches indexed messages of 3 to 20 words in several scripts, with queries that find nothing.
+// The vocabulary is tiny, so some of the queries have to scan.
 func BenchmarkSearch(b *testing.B) {
 	const french = "La base de données répond à nouveau après le déploiement, Priya vérifie pourquoi le disque 3 est déjà plein"
 	for _, language := range []struct{ name, words string }{
@@ -46,6 +46,7 @@ func benchmarkSearch(b *testing.B, words []string) {
 		w.apply(w.encode())
 		w.checkpoint()
 	}
+	w.f.updateSearchIndex(func() bool { return true })
 	// No text has this word, although its letters are as common as they can be.
 	absent := words[1] + words[0]
 	var common []string // the beginnings of words, which many messages have

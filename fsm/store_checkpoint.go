@@ -26,7 +26,6 @@ func (f *FSM) requestCheckpoint() { pause.Notify(f.wake) }
 // checkpointer is the goroutine that writes checkpoints, on request and every
 // Config.CheckpointEvery.
 func (f *FSM) checkpointer() {
-	defer close(f.stopped)
 	ticker := time.NewTicker(f.cfg.CheckpointEvery)
 	defer ticker.Stop()
 	for {
@@ -63,6 +62,7 @@ func (f *FSM) checkpoint() error {
 	d.stored = true
 	f.mu.Unlock()
 	f.stored.advance(d.index)
+	pause.Notify(f.unindexed)
 	if f.rewrite != nil {
 		f.rewrite.update(d.write)
 	}

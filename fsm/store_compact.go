@@ -214,6 +214,7 @@ func (f *FSM) switchTo(r *rewrite) (old *bbolt.DB, err error) {
 	defer f.mu.Unlock()
 	old, f.st.db, r.db = f.st.db, r.db, nil
 	f.rewrite, f.snaps.compacted = nil, true
+	f.resetSearchIndex()
 	return old, nil
 }
 

@@ -382,6 +382,7 @@ func (f *FSM) Restore(io.ReadCloser) error {
 	}
 	f.mu.Lock()
 	f.st = newState(db, r.contents, &f.revision, &f.version)
+	f.resetSearchIndex()
 	f.revision.Add(1)
 	f.mu.Unlock()
 	if err := old.db.Close(); err != nil { // blocks until queries on the old state have finished

@@ -81,6 +81,7 @@ func (m *metrics) registerNode(n *Node) {
 	gauge("messages", "Messages in all mailboxes and rooms.", func() uint64 { return n.fsm.Size().Messages })
 	gauge("message_bytes", "Bytes of the messages in all mailboxes and rooms.",
 		func() uint64 { return n.fsm.Size().Bytes })
+	gauge("search_index_bytes", "Memory that the search index uses.", n.fsm.SearchIndexBytes)
 	gauge("file_bytes", "Bytes of the files that messages refer to.",
 		func() uint64 { return uint64(n.files.Health().Named.Bytes) })
 	gauge("files_lacking", "Files that this node has yet to copy.",

@@ -7,8 +7,8 @@ import (
 	"github.com/parley-chat/parley/internal/fold"
 )
 
-// markupMarks are the characters that clients show as emphasis or code, and not as text.
-const markupMarks = "*_~`"
+// MarkupMarks are the characters that clients show as emphasis or code, and not as text.
+const MarkupMarks = "*_~`"
 
 // Words finds the words of a search in texts, as substrings of their folded forms. It processes
 // millions of texts per second, so it reuses its buffers instead of allocating. It is not safe for
@@ -21,7 +21,7 @@ type Words struct {
 // searchWord is a word or a phrase to search for.
 type searchWord struct {
 	folded []byte
-	// ignored has the markupMarks that a phrase lacks. They do not count in a text, so that
+	// ignored has the MarkupMarks that a phrase lacks. They do not count in a text, so that
 	// "disk full" is found in "*disk* full".
 	ignored []byte
 	anchor  int // index of the byte in folded that isIn looks for
@@ -50,7 +50,7 @@ func NewWords(words []string) (m Words) {
 	for _, word := range words {
 		w := &searchWord{folded: fold.Append(nil, []byte(word))}
 		if slices.Contains(w.folded, ' ') {
-			w.ignored = slices.DeleteFunc([]byte(markupMarks), func(c byte) bool { return slices.Contains(w.folded, c) })
+			w.ignored = slices.DeleteFunc([]byte(MarkupMarks), func(c byte) bool { return slices.Contains(w.folded, c) })
 		}
 		m.words = append(m.words, w)
 	}
