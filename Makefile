@@ -123,6 +123,10 @@ model-urgent: ## search 2,000 random schedules for an urgent message that ends i
 model-alerts: ## search 5,000 random schedules for an outage that pages nobody, or the wrong people; SEED=n is the first seed
 	cd node/internal/push && $(GO) test -run '^TestAlertSearch$$' -count=1 -v -timeout 60m -schedules 5000 -seed $(SEED)
 
+.PHONY: model-search
+model-search: ## compare search with and without its index in SEEDS (1000) random histories
+	cd fsm && $(GO) test -run '^TestSearchIndexChangesNoResult$$' -count=1 -v -timeout 0 -search-seeds $(SEEDS)
+
 # ROW is an alias of SCENARIO.
 .PHONY: matrix
 matrix: ## each scenario of the fault matrix once; SCENARIO=names or patterns, with commas (SCENARIO=list lists them), RUNS=n, SEED=n, LONG=1, KEEP=directory, ATTACK=name
@@ -145,10 +149,6 @@ bench: ## the benchmarks of all packages
 .PHONY: bench-aged
 bench-aged: ## two million messages and 2,000 tabs, beside an older binary and ripgrep; ROWS=names, OTHER=path, FLAGS='-messages n'
 	cd test/aged && $(GO) test -run '^TestAged$$' -count=1 -v -timeout 90m -rows '$(or $(ROWS),all)' -other '$(abspath $(OTHER))' $(FLAGS)
-
-.PHONY: bench-search
-bench-search: ## search in ten million messages, in six minutes on a quiet machine
-	cd test/e2e && $(GO) test -run '^TestSearchSpeed$$' -count=1 -v -timeout 30m -searched 10000000
 
 .PHONY: bench-peers
 bench-peers: ## compare with NATS JetStream and etcd, in ten minutes on a quiet machine

@@ -30,6 +30,8 @@ type experiment struct {
 }
 
 var experiments = []experiment{
+	{"history", measureFullHistory},
+	{"search", measureSearch},
 	{"idle", measureIdleMemory},
 }
 

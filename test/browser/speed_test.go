@@ -237,9 +237,9 @@ func idleCost(t *testing.T, browser context.Context, c devCluster) float64 {
 		running.Go(start)
 	}
 	time.Sleep(period / 2) // until all tabs have connected
-	before := processorTime(t, c.pid)
+	before := harness.ProcessorTime(t, c.pid)
 	time.Sleep(period) // the measurement lasts this long
-	return float64((processorTime(t, c.pid) - before).Milliseconds()) / period.Seconds()
+	return float64((harness.ProcessorTime(t, c.pid) - before).Milliseconds()) / period.Seconds()
 }
 
 // replay keeps a watch open, and repeats the calls of a tab in each period, until ctx ends or something fails.
@@ -271,15 +271,3 @@ func (c devCluster) replay(ctx context.Context, user string, traffic tabTraffic,
 }
 
 var watchPosition = regexp.MustCompile(`"after":"\w*"`)
-
-// processorTime returns the user and system time of a process, from proc_pid_stat(5).
-func processorTime(t *testing.T, pid int) time.Duration {
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		t.Fatal(err)
-	}
-	fields := strings.Fields(string(stat))
-	user, _ := strconv.Atoi(fields[13])
-	system, _ := strconv.Atoi(fields[14])
-	return time.Duration(user+system) * 10 * time.Millisecond
-}

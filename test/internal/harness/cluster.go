@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -172,4 +173,19 @@ func ResidentMemory(t *testing.T, pid int) int {
 		t.Fatal(err)
 	}
 	return resident * os.Getpagesize()
+}
+
+// ProcessorTime returns the user and system time of a process, from proc_pid_stat(5), in steps of 10 ms.
+func ProcessorTime(t *testing.T, pid int) time.Duration {
+	t.Helper()
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	if err != nil {
+		t.Fatal(err)
+	}
+	fields := strings.Fields(string(stat))
+	var user, system time.Duration
+	if _, err := fmt.Sscan(fields[13]+" "+fields[14], &user, &system); err != nil {
+		t.Fatal(err)
+	}
+	return (user + system) * 10 * time.Millisecond
 }
