@@ -1,11 +1,14 @@
 package fsm
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -325,4 +328,38 @@ func TestIndexerWorksUnaskedButNotUnderLoad(t *testing.T) {
 		time.Sleep(time.Second)
 		wantIndex("after a restart", true)
 	})
+}
+
+func TestSearchMissesNothingWhileTheIndexChanges(t *testing.T) {
+	t.Parallel()
+	s := newIndexScript(t)
+	var sent atomic.Int64
+	var searching sync.WaitGroup
+	ctx, stop := context.WithCancel(t.Context())
+	defer searching.Wait()
+	defer stop()
+	searching.Go(func() {
+		for ctx.Err() == nil {
+			want := int(sent.Load())
+			if r := s.f.search(parley.Search{By: "ann", Words: []string{"zeppelin"}, In: "#all"}, time.Hour); len(r.Messages) < want {
+				t.Errorf("found %d of %d messages: %v", len(r.Messages), want, r.Err())
+				return
+			}
+			// This room drops messages while they are searched.
+			if r := s.f.search(parley.Search{By: "ann", In: "#few", From: "bob"}, time.Hour); r.Err() != nil {
+				t.Error(r.Err())
+				return
+			}
+		}
+	})
+	for round := range 20 {
+		s.line("send ann #all zeppelin")
+		sent.Add(1)
+		s.sendMany("ann #all", 50)
+		s.sendMany("ann #few", 50)
+		if round%8 == 0 {
+			s.compact()
+		}
+		s.indexAll()
+	}
 }
