@@ -93,7 +93,7 @@ func (c *randomChat) newText() string {
 		words = make([]string, 80)
 	}
 	for i := range words {
-		words[i] = fmt.Sprintf(c.pick("DB-%x", "Серв%x", "`%x`", "--É%x", "満杯%x", "ß_%x-"), c.rng.IntN(1<<24))
+		words[i] = fmt.Sprintf(c.pick("DB-%x", "Серв%x", "`%x`:up", "--É%x", "満杯%x", "ß_%x-"), c.rng.IntN(1<<24))
 	}
 	text := strings.Join(words, " ")
 	c.texts = append(c.texts, text)
