@@ -11,8 +11,8 @@ import (
 	"slices"
 
 	"github.com/parley-chat/parley/api/parley"
+	"github.com/parley-chat/parley/internal/post"
 	"github.com/parley-chat/parley/internal/progress"
-	"github.com/parley-chat/parley/transport/web/internal/post"
 )
 
 // A bot sends a file in three requests (https://docs.slack.dev/messaging/working-with-files): it asks for

@@ -19,9 +19,9 @@ import (
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/internal/name"
+	"github.com/parley-chat/parley/internal/post"
 	"github.com/parley-chat/parley/internal/progress"
 	"github.com/parley-chat/parley/transport/rpc"
-	"github.com/parley-chat/parley/transport/web/internal/post"
 )
 
 const (
