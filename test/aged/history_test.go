@@ -23,6 +23,7 @@ func measureFullHistory(t *testing.T) {
 	texts := loadCorpus(t).Messages(filling)
 	old, current := withBoth(t, func(t *testing.T, binary string) outcome {
 		c := startWithRooms(t, binary, "--max-mail", maxMail)
+		t.Logf("sending %d messages", filling)
 		c.fill(texts)
 		if oldest := c.ask(parley.History{Of: "#room-0", By: "ann", After: 1, Limit: 1}); oldest.Messages[0].Number == 1 {
 			t.Fatalf("%d messages have not filled the history", filling)

@@ -60,9 +60,6 @@ func (c filledCluster) fill(texts []string) {
 	session, rng := c.client.Session(), rand.New(rand.NewPCG(3, 3))
 	var sent sync.WaitGroup
 	for i, text := range texts {
-		if i%500_000 == 0 {
-			c.t.Logf("%d of %d messages are sent", i, len(texts))
-		}
 		sent.Add(1)
 		send := parley.Send{From: "ann", To: fmt.Sprint("#room-", rng.IntN(filledRooms)), Body: text}
 		session.Start(c.t.Context(), send, func(r parley.Result, err error) {
@@ -98,30 +95,45 @@ func (c filledCluster) search(q parley.Search) (took time.Duration, found int) {
 	return time.Since(began), found
 }
 
-// processorTimeOf returns the processor time that all nodes together use during work.
-func (c filledCluster) processorTimeOf(work func()) (used time.Duration) {
-	for _, n := range c.Nodes() {
-		used -= harness.ProcessorTime(c.t, n.PID())
-	}
-	work()
+// processorTime returns the processor time that all nodes together have used.
+func (c filledCluster) processorTime() (used time.Duration) {
 	for _, n := range c.Nodes() {
 		used += harness.ProcessorTime(c.t, n.PID())
 	}
 	return used
 }
 
-// timeFill fills the cluster, and returns the processor time for each message. That includes the last checkpoint
-// and the indexing, which happen afterwards, but not what idle nodes would use meanwhile.
-func (c filledCluster) timeFill(texts []string) time.Duration {
-	const settle = 40 * time.Second // checkpoints are at most 30 s apart
-	// The sleeps are the periods to measure.
-	idle := 8 * c.processorTimeOf(func() { time.Sleep(settle / 8) })
-	used := c.processorTimeOf(func() {
-		c.fill(texts)
-		c.t.Logf("waiting %v for work in the background", settle)
-		time.Sleep(settle)
+// fillByTurns fills two clusters, and returns their processor times for each message. That includes the last
+// checkpoint and the indexing, which happen afterwards, but not what idle nodes would use meanwhile.
+func fillByTurns(t *testing.T, old, current filledCluster, texts []string) (oldCost, cost time.Duration) {
+	const (
+		turn   = 100_000          // messages; short turns cancel out changes in the speed of the machine
+		settle = 40 * time.Second // checkpoints are at most 30 s apart
+		idle   = 10 * time.Second
+	)
+	timeBoth := func(work func()) (oldUsed, used time.Duration) {
+		oldBefore, before := old.processorTime(), current.processorTime()
+		work()
+		return old.processorTime() - oldBefore, current.processorTime() - before
+	}
+	oldIdle, currentIdle := timeBoth(func() { time.Sleep(idle) }) // being idle is what is measured
+	began := time.Now()
+	oldUsed, used := timeBoth(func() {
+		for sent := 0; sent < len(texts); sent += turn {
+			t.Logf("%d of %d messages are sent", sent, len(texts))
+			for _, c := range []filledCluster{old, current} {
+				c.fill(texts[sent:min(sent+turn, len(texts))])
+				time.Sleep(time.Second / 2) // keeps its background work out of the other's turn
+			}
+		}
+		t.Logf("waiting %v for work in the background", settle)
+		time.Sleep(settle) // the old binary has no sign that it has finished
 	})
-	return (used - idle) / time.Duration(len(texts))
+	idlePeriods := time.Since(began).Seconds() / idle.Seconds()
+	perMessage := func(used, usedIdle time.Duration) time.Duration {
+		return (used - time.Duration(idlePeriods*float64(usedIdle))) / time.Duration(len(texts))
+	}
+	return perMessage(oldUsed, oldIdle), perMessage(used, currentIdle)
 }
 
 // indexBytes waits until the first node has built its search index, and returns the size.
@@ -175,7 +187,7 @@ func measureSearch(t *testing.T) {
 	t.Logf("%d messages with %s, from a corpus of %d words", len(texts), megabytes(textBytes), len(corpus))
 
 	old, current := startWithRooms(t, oldBinary), startWithRooms(t, harness.Binary)
-	oldCost, cost := old.timeFill(texts), current.timeFill(texts)
+	oldCost, cost := fillByTurns(t, old, current, texts)
 	compareRareWords(t, old, current, file, words)
 	compareOtherSearches(t, old, current, words[0])
 	oldMemory, memory := memoryOf(t, old.Cluster, "RssAnon"), memoryOf(t, current.Cluster, "RssAnon")

@@ -29,7 +29,8 @@ func (x *Index) Add(number uint64, folded []byte) {
 		x.addBlock(number)
 	}
 	x.filled += size
-	if s := x.newest(); isLong {
+	s := x.newest()
+	if isLong {
 		s.addLong(number, folded)
 	} else {
 		s.addToBlock(len(s.starts)-1, folded)
