@@ -46,6 +46,7 @@ func benchmarkSearch(b *testing.B, words []string) {
 		w.apply(w.encode())
 		w.checkpoint()
 	}
+	stopBackground(w.f)
 	w.f.updateSearchIndex(func() bool { return true })
 	// No text has this word, although its letters are as common as they can be.
 	absent := words[1] + words[0]

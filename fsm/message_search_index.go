@@ -44,9 +44,8 @@ func newSearchIndex() *searchIndex {
 }
 
 // previous returns the newest messages of a history that may match a query, among those with a number below end.
+// The caller must hold x.mu.
 func (x *searchIndex) previous(history parley.Incarnation, q ngram.Query, end uint64) ngram.Span {
-	x.mu.RLock()
-	defer x.mu.RUnlock()
 	if index := x.histories[history]; index != nil {
 		return index.Previous(q, end)
 	}
@@ -121,13 +120,14 @@ type indexedMessage struct {
 }
 
 // indexStep adds the next messages of the checkpoint to the index, and leaves them in batch.
+// Only one goroutine may call it.
 func (f *FSM) indexStep(x *searchIndex, batch *indexBatch) error {
-	x.mu.Lock()
-	defer x.mu.Unlock()
 	err := f.view(func(*state) {}, func(tx *bbolt.Tx) error { return batch.read(tx, x.next.Load()) })
 	if err != nil || len(batch.messages) == 0 {
 		return err
 	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
 	for _, m := range batch.messages {
 		index := x.histories[m.box]
 		if index == nil {

@@ -23,7 +23,7 @@ type indexScript struct{ *script }
 
 func newIndexScript(t *testing.T) indexScript {
 	s := indexScript{newScript(t)}
-	s.stopBackground()
+	stopBackground(s.f)
 	for _, line := range []string{
 		"create ann", "create bob", "room ann #all open 0", "room ann #few open 150/1", "room bob #secret invite 0",
 		"role bob #all _ member",
@@ -33,10 +33,11 @@ func newIndexScript(t *testing.T) indexScript {
 	return s
 }
 
-func (s indexScript) stopBackground() {
-	close(s.f.stop)
-	s.f.background.Wait()
-	s.f.stop = make(chan struct{}) // for Close
+// stopBackground ends the checkpointer and the indexer, so that a test can do their work.
+func stopBackground(f *FSM) {
+	close(f.stop)
+	f.background.Wait()
+	f.stop = make(chan struct{}) // for Close
 }
 
 func (s indexScript) must(err error) {
@@ -115,7 +116,7 @@ func (c *randomChat) disturb(kind int) {
 	switch kind {
 	case 0:
 		c.line("restart")
-		c.stopBackground()
+		stopBackground(c.f)
 	case 1:
 		c.compact()
 	case 2: // continue on another node, which gets a snapshot

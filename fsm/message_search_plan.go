@@ -68,6 +68,8 @@ func (p *searchPlan) add(st *state, box *mailbox, n int) {
 
 // extend fills up p.positions with messages whose ID is less than before. If it stays empty, none are left.
 func (p *searchPlan) extend(f *FSM, before uint64) {
+	p.index.mu.RLock() // only once, because each time may mean waiting for a step of the indexer
+	defer p.index.mu.RUnlock()
 	for _, run := range p.unopened {
 		if pos, ok := p.take(f, run); ok {
 			heap.Push(&p.runs, runHead{pos, run})
