@@ -17,6 +17,14 @@ type writer struct {
 	onlyTexts bool // unknown fields are left out
 }
 
+// RenderSlack returns the text, blocks and attachments of a message object as one text in Slack's markup.
+// It leaves out unknown fields.
+func RenderSlack(message gjson.Result) string {
+	w := writer{onlyTexts: true}
+	w.message(message)
+	return w.String()
+}
+
 // line adds a line, unless it is empty.
 func (w *writer) line(text string) {
 	if strings.TrimSpace(text) != "" {
@@ -223,7 +231,7 @@ func rich(e gjson.Result, depth int) string {
 	case "user", "usergroup":
 		return "<@" + get("user_id") + get("usergroup_id") + ">"
 	case "channel":
-		return "#" + get("channel_id")
+		return "<#" + get("channel_id") + ">"
 	case "broadcast":
 		return "<!" + get("range") + ">"
 	case "date":

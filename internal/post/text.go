@@ -28,15 +28,26 @@ var (
 	unescapeText = strings.NewReplacer("&amp;", "&", "&lt;", "<", "&gt;", ">", "\r\n", "\n", "\r", "\n").Replace
 )
 
+// ConvertSlack converts a text of any length from Slack's markup to Parley's. The result is valid UTF-8.
+func ConvertSlack(text string) string {
+	return strings.TrimSpace(fromSlack(strings.ToValidUTF8(text, "\ufffd"), false))
+}
+
 // fromSlack converts Slack's markup to Parley's. With linkNames, a bare @channel is a mention, too.
+// Patterns without a literal prefix are slow, so they run only on texts that can match.
 func fromSlack(text string, linkNames bool) string {
 	text = markup.OutsideCode(colours.ReplaceAllString(text, ""), func(text string) string {
-		text = strong.ReplaceAllString(text, "$1*$2*$3") // Grafana and others send Markdown as Slack's markup
-		if strings.Contains(text, "<") {
+		if strings.Contains(text, "**") {
+			text = strong.ReplaceAllString(text, "$1*$2*$3") // Grafana and others send Markdown as Slack's markup
+		}
+		if strings.Contains(text, "<@") || strings.Contains(text, "<!") {
 			text = joinedMention.ReplaceAllString(text, "$1 $2") // Grafana sends <@ann><@bob>, and ann@bob would be a mail address
 		}
 		if linkNames {
 			text = everyone.ReplaceAllString(text, "$1@all$2")
+		}
+		if strings.Count(text, ":") < 2 {
+			return text
 		}
 		return emojis.ReplaceAllStringFunc(text, func(row string) string { return oneEmoji.ReplaceAllStringFunc(row, convertEmoji) })
 	})
