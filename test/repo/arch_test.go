@@ -46,7 +46,7 @@ func gateways() map[string][]string {
 		"transport/framed":  {"api/parley", "transport", "wire", "wire/mux"},
 		"transport/rpc":     {"api/parley", "transport", "api/helloworld", "api/parley/v1", "internal/evict", "internal/fair", "internal/pause", "internal/strutil", "internal/transcript"},
 		"transport/irc":     {"api/parley", "internal/name", "transport", "wire", "internal/alarm", "internal/fair", "internal/markup", "internal/pause", "internal/strutil"},
-		"transport/web":     {"api/parley", "internal/name", "transport", "transport/rpc", "api/parley/v1", "internal/fair", "internal/markup", "internal/progress", "internal/strutil", "web"},
+		"transport/web":     {"api/parley", "internal/name", "transport", "transport/rpc", "api/parley/v1", "internal/fair", "internal/markup", "internal/post", "internal/progress", "internal/strutil", "web"},
 	}
 }
 
@@ -201,8 +201,8 @@ func foldsText() map[string]string {
 		"transport/irc/history.go":              "commands",
 		"transport/irc/login.go":                "SASL mechanisms",
 		"transport/rpc/login.go":                "HTTP schemes",
-		"internal/post/fields.go": "names of JSON fields",
-		"internal/post/paging.go": "priorities and severities",
+		"internal/post/fields.go":               "names of JSON fields",
+		"internal/post/paging.go":               "priorities and severities",
 		"transport/web/guard.go":                "domain names",
 		"fsm/account_administrator.go":          "domain names",
 		"cmd/parley/server/admin_sso.go":        "domain names",
