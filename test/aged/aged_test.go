@@ -33,6 +33,7 @@ var experiments = []experiment{
 	{"history", measureFullHistory},
 	{"search", measureSearch},
 	{"idle", measureIdleMemory},
+	{"tabs", measureTabs},
 }
 
 // row is a row of the table. A row without a target is only for information.
