@@ -82,6 +82,7 @@ type Node struct {
 	lists         *fair.CPULimiter                           // limits the processor time for listing users and rooms
 	overviews     *fair.CPULimiter                           // limits the processor time for listing conversations and members
 	sharedQueries fair.Batches[parley.Query, *parley.Result] // the overviews that several members are waiting for
+	sharedCost    atomic.Int64                               // how long the latest of them took, in nanoseconds
 	leaderReads   *readRounds                                // finds read indexes while this node is the leader
 	followerReads *readRounds                                // asks the leader for read indexes while this node is a follower
 

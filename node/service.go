@@ -3,10 +3,12 @@ package node
 import (
 	"context"
 	"iter"
+	"time"
 
 	"github.com/parley-chat/parley/api/parley"
 	"github.com/parley-chat/parley/fsm"
 	"github.com/parley-chat/parley/internal/fair"
+	"github.com/parley-chat/parley/internal/pause"
 )
 
 var errStopping = parley.Errorf(parley.CodeShuttingDown, "this node is stopping")
@@ -108,6 +110,9 @@ func (n *Node) get(ctx context.Context, q parley.Query, forward bool) (parley.Re
 	if key := n.fsm.SharingKey(q); key != nil {
 		batch := n.sharedQueries.Join(key)
 		defer batch.Close()
+		if err := n.letBatchFill(ctx); err != nil {
+			return parley.Result{}, err
+		}
 		answer = func(q parley.Query) (parley.Result, error) { return n.getShared(q, batch) }
 	}
 	var r parley.Result
@@ -117,6 +122,20 @@ func (n *Node) get(ctx context.Context, q parley.Query, forward bool) (parley.Re
 	return r, err
 }
 
+// letBatchFill gives other members time to join a batch, in proportion to what the last shared answer has cost.
+// Otherwise batches would form only once their answers keep a processor busy. Small rooms cause no delay.
+func (n *Node) letBatchFill(ctx context.Context) error {
+	const factor, minDelay, maxDelay = 20, time.Millisecond, 20 * time.Millisecond
+	delay := min(factor*time.Duration(n.sharedCost.Load()), maxDelay)
+	if delay < minDelay {
+		return nil
+	}
+	return fair.Suspend(ctx, func() error {
+		pause.For(ctx, delay)
+		return nil
+	})
+}
+
 // getShared answers a query with the result of its batch. That is linearizable, because a query joins a batch
 // after its read index has been applied, and before the batch reads the state.
 //
@@ -124,7 +143,9 @@ func (n *Node) get(ctx context.Context, q parley.Query, forward bool) (parley.Re
 // whom the state was read, and of each one who gets the result.
 func (n *Node) getShared(q parley.Query, batch *fair.Batch[*parley.Result]) (parley.Result, error) {
 	shared := batch.Do(func() *parley.Result {
+		began := time.Now()
 		r, err := n.fsm.Get(q)
+		n.sharedCost.Store(int64(time.Since(began)))
 		if err != nil || r.Code != parley.CodeOK || n.fsm.SharingKey(q) == nil {
 			return nil
 		}
