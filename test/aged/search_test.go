@@ -95,14 +95,6 @@ func (c filledCluster) search(q parley.Search) (took time.Duration, found int) {
 	return time.Since(began), found
 }
 
-// processorTime returns the processor time that all nodes together have used.
-func (c filledCluster) processorTime() (used time.Duration) {
-	for _, n := range c.Nodes() {
-		used += harness.ProcessorTime(c.t, n.PID())
-	}
-	return used
-}
-
 // fillByTurns fills two clusters, and returns their processor times for each message. That includes the last
 // checkpoint and the indexing, which happen afterwards, but not what idle nodes would use meanwhile.
 func fillByTurns(t *testing.T, old, current filledCluster, texts []string) (oldCost, cost time.Duration) {
@@ -112,9 +104,9 @@ func fillByTurns(t *testing.T, old, current filledCluster, texts []string) (oldC
 		idle   = 10 * time.Second
 	)
 	timeBoth := func(work func()) (oldUsed, used time.Duration) {
-		oldBefore, before := old.processorTime(), current.processorTime()
+		oldBefore, before := processorTime(old.t, old.Cluster), processorTime(current.t, current.Cluster)
 		work()
-		return old.processorTime() - oldBefore, current.processorTime() - before
+		return processorTime(old.t, old.Cluster) - oldBefore, processorTime(current.t, current.Cluster) - before
 	}
 	oldIdle, currentIdle := timeBoth(func() { time.Sleep(idle) }) // being idle is what is measured
 	began := time.Now()
