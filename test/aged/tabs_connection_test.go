@@ -207,7 +207,8 @@ func (c *connection) checkCluster() {
 	answers := make(chan string, len(c.nodes)) // a good node, or ""
 	next, _ := c.servingNode()
 	for asked, failed := 0, 0; failed < len(c.nodes); {
-		if node := next; asked < len(c.nodes) {
+		node := next
+		if asked < len(c.nodes) {
 			go func() { // it ends with c.ctx at the latest
 				if !c.isGood(node) {
 					node = ""
