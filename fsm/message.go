@@ -278,7 +278,7 @@ func space(messages, bytes uint64) uint64 { return bytes + costMessage*messages 
 // others have filled the cluster.
 func (st *state) spaceToFree(send *sendCmd, isHistory bool, box mailboxMeta, size uint64) (excess, limit uint64) {
 	size = space(1, size)
-	used := st.historySpace + costEdit*st.editCount
+	used := st.usedHistorySpace()
 	if !isHistory {
 		used = space(st.messages, st.textBytes) - st.historySpace
 	}

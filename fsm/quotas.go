@@ -61,12 +61,39 @@ func (st *state) senderQuota(send *sendCmd, limit, used uint64) uint64 {
 	return send.as.quota(limit)
 }
 
+// smallHistory is the space up to which a history can still grow when larger ones cannot. That is about
+// 1,700 messages of 100 bytes.
+const smallHistory = 1 << 20
+
+// unreservedSpace returns how much of each half of MailBytes large mailboxes may fill; see mailboxQuota.
+func (l *Limits) unreservedSpace() uint64 {
+	half := l.MailBytes / 2
+	return half - half/4
+}
+
+// usedHistorySpace returns what all rooms and DM histories count against Limits.MailBytes, with their edits.
+func (st *state) usedHistorySpace() uint64 { return st.historySpace + costEdit*st.editCount }
+
+// HistorySpace returns the bytes that all rooms and DM histories count against [Limits].MailBytes, and the
+// quota from which new messages evict old ones. If the cluster admits anonymous clients, that is their lower
+// quota. used can exceed quota, because small histories grow into a reserve.
+func (f *FSM) HistorySpace() (used, quota uint64) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	sender := actor{kind: asUser}
+	if f.st.policy.Auth == parley.AuthOpen {
+		sender.kind = anonymous
+	}
+	return f.st.usedHistorySpace(), sender.quota(f.st.limits.unreservedSpace())
+}
+
 // mailboxQuota returns the cluster-wide space quota that applies to a new message. box is the
 // space that its mailbox will use. Limits.MailBytes is split into two independent halves: one for
 // unread messages, and one for the history of rooms and direct messages.
 //
 // A quarter of each half is reserved, and divided equally among the maximum number of mailboxes.
-// So every mailbox has room for a few short messages, however much the others store.
+// So every mailbox has room for a few short messages, however much large ones store. That is too
+// little for the room of a new incident, so small histories may use three quarters of their reserve.
 func (st *state) mailboxQuota(send *sendCmd, history bool, box uint64) uint64 {
 	half, boxes := st.limits.MailBytes/2, st.limits.Users
 	if history {
@@ -75,7 +102,10 @@ func (st *state) mailboxQuota(send *sendCmd, history bool, box uint64) uint64 {
 	if box <= half/4/max(boxes, 1) {
 		return half
 	}
-	return send.as.quota(half - half/4)
+	if history && box <= smallHistory {
+		return send.as.quota(half - half/16)
+	}
+	return send.as.quota(st.limits.unreservedSpace())
 }
 
 // writeQuotas returns how much the sender of a message may write in one clock hour into a room that is

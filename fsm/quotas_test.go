@@ -35,6 +35,40 @@ func TestQuotas(t *testing.T) {
 	}
 }
 
+func TestNewConversationsKeepTheirMessagesWhenHistoryIsFull(t *testing.T) {
+	f, err := NewInMemory(Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	a := &attack{testLog: newTestLog(t, f)}
+	a.setLimits(Limits{MailBytes: 16 << 20})
+	ann := a.register("ann")
+	a.register("bob")
+	a.as(ann, parley.CreateRoom{Name: "#old", By: "ann"})
+	for f.st.directory.get("#old").lastDropped == 0 {
+		if r := a.say(ann, "#old", 1000); r.Code != parley.CodeOK {
+			t.Fatal(r)
+		}
+	}
+	if used, quota := f.HistorySpace(); used < quota/100*99 {
+		t.Errorf("a full history uses %d of %d bytes", used, quota)
+	}
+	old := f.st.directory.get("#old").count()
+
+	a.as(ann, parley.CreateRoom{Name: "#incident", By: "ann"})
+	for range 1700 {
+		a.say(ann, "#incident", 100)
+	}
+	for range 50 {
+		a.say(ann, "bob", 100)
+	}
+	for name, want := range map[string]int{"#old": int(old), "#incident": 1700, dmName("ann", "bob"): 50, dmName("bob", "ann"): 50} {
+		if kept := int(f.st.directory.get(name).count()); kept != want {
+			t.Errorf("%q keeps %d of %d messages", name, kept, want)
+		}
+	}
+}
+
 // attack is one random schedule of TestQuotas.
 type attack struct {
 	*testLog

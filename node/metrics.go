@@ -81,6 +81,14 @@ func (m *metrics) registerNode(n *Node) {
 	gauge("messages", "Messages in all mailboxes and rooms.", func() uint64 { return n.fsm.Size().Messages })
 	gauge("message_bytes", "Bytes of the messages in all mailboxes and rooms.",
 		func() uint64 { return n.fsm.Size().Bytes })
+	gauge("history_bytes", "Space that the histories of rooms and direct messages use.", func() uint64 {
+		used, _ := n.fsm.HistorySpace()
+		return used
+	})
+	gauge("history_quota_bytes", "Space for histories beyond which new messages delete old ones.", func() uint64 {
+		_, quota := n.fsm.HistorySpace()
+		return quota
+	})
 	gauge("search_index_bytes", "Memory that the search index uses.", n.fsm.SearchIndexBytes)
 	gauge("file_bytes", "Bytes of the files that messages refer to.",
 		func() uint64 { return uint64(n.files.Health().Named.Bytes) })

@@ -25,6 +25,12 @@ groups:
         annotations:
           summary: The node at {{ $labels.instance }} has only {{ $value | humanize1024 }}B of disk space left.
           runbook: /usr/share/doc/parley/docs/operations.md#disk-nearly-full
+      - alert: ParleyHistoryNearlyFull
+        expr: max(parley_node_history_bytes / parley_node_history_quota_bytes) >= 0.8
+        labels: {severity: warning}
+        annotations:
+          summary: The space for history is {{ $value | humanizePercentage }} full. From 100% on, new messages delete old ones.
+          runbook: /usr/share/doc/parley/docs/operations.md#history-nearly-full
       - alert: ParleyNodeSick
         # A sick node looks well again while nobody writes, so half of the time is enough.
         expr: sum by (instance) (sum_over_time(parley_node_sick[10m])) / max by (instance) (count_over_time(parley_node_sick[10m])) > 0.5

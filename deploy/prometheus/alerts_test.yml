@@ -89,3 +89,17 @@ tests:
               summary: Within the last hour, an alert should have paged, but notified nobody.
               runbook: /usr/share/doc/parley/docs/operations.md#nobody-paged
       - {alertname: ParleyNobodyPaged, eval_time: 74m}
+  - name: the history reaches 80 % of its quota in minute 2
+    interval: 1m
+    input_series:
+      - {series: 'parley_node_history_bytes{instance="n1"}', values: 79 79 80 80}
+      - {series: 'parley_node_history_quota_bytes{instance="n1"}', values: 100x3}
+    alert_rule_test:
+      - {alertname: ParleyHistoryNearlyFull, eval_time: 1m}
+      - alertname: ParleyHistoryNearlyFull
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: The space for history is 80% full. From 100% on, new messages delete old ones.
+              runbook: /usr/share/doc/parley/docs/operations.md#history-nearly-full

@@ -67,8 +67,8 @@ func TestPrometheusAlerts(t *testing.T) {
 			t.Errorf("no heading for #%s", link[1])
 		}
 	}
-	if n := strings.Count(string(alerts), "- alert:"); n != len(links) || n > 11 {
-		t.Errorf("%d alerts with %d links; there should be at most 11", n, len(links))
+	if n := strings.Count(string(alerts), "- alert:"); n != len(links) || n > 12 {
+		t.Errorf("%d alerts with %d links; there should be at most 12", n, len(links))
 	}
 	promtool, err := exec.LookPath("promtool")
 	if err != nil {
