@@ -94,11 +94,12 @@ func (f *FSM) updateSearchIndex(proceed func() bool) bool {
 				return false // view has already reported the fatal error
 			}
 			if len(batch.messages) == 0 {
-				f.trimSearchIndex(x)
+				x.size.Store(f.trimSearchIndex(x))
 				return true
 			}
 			others.Yield()
 		}
+		f.trimSearchIndex(x) // under a lasting load, the indexer may never catch up
 	}
 	return false
 }
@@ -117,6 +118,7 @@ type indexedMessage struct {
 	number   uint64
 	original uint64 // for an edit, the number of the edited message if that is still stored; otherwise 0
 	folded   []byte // the body and the file name
+	stored   int    // bytes that the message counts against quotas
 }
 
 // indexStep adds the next messages of the checkpoint to the index, and leaves them in batch.
@@ -137,7 +139,7 @@ func (f *FSM) indexStep(x *searchIndex, batch *indexBatch) error {
 			index = new(ngram.Index)
 			x.histories[m.box] = index
 		}
-		index.Add(m.number, m.folded)
+		index.Add(m.number, m.folded, m.stored)
 		if m.original != 0 {
 			index.Amend(m.original, m.folded)
 		}
@@ -157,7 +159,7 @@ func (b *indexBatch) read(tx *bbolt.Tx, from uint64) error {
 		if err != nil {
 			return err
 		}
-		m := indexedMessage{pos: binary.BigEndian.Uint64(key), box: h.box, number: h.number}
+		m := indexedMessage{pos: binary.BigEndian.Uint64(key), box: h.box, number: h.number, stored: len(text)}
 		if !h.redacted {
 			m.folded = b.fold(text[h.senderLen:][:h.attrLen], text[h.senderLen:][h.attrLen:])
 		}
@@ -194,8 +196,8 @@ func (f *FSM) firstToIndex(incarnation parley.Incarnation) (number uint64, wante
 	return box.removed + 1, box.count() >= minIndexed
 }
 
-// trimSearchIndex frees the filters of dropped messages and deleted histories, and measures what remains.
-func (f *FSM) trimSearchIndex(x *searchIndex) {
+// trimSearchIndex frees the filters of dropped messages and deleted histories, and returns the bytes that remain.
+func (f *FSM) trimSearchIndex(x *searchIndex) uint64 {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	size := 0
@@ -207,7 +209,7 @@ func (f *FSM) trimSearchIndex(x *searchIndex) {
 			delete(x.histories, incarnation)
 		}
 	}
-	x.size.Store(uint64(size))
+	return uint64(size)
 }
 
 // resetSearchIndex discards the index, and with it the n-grams of deleted texts. The indexer builds a new one.

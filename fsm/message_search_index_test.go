@@ -364,3 +364,16 @@ func TestSearchMissesNothingWhileTheIndexChanges(t *testing.T) {
 		s.indexAll()
 	}
 }
+
+func TestIndexStaysSmallWhenFoldingExpandsTheTexts(t *testing.T) {
+	const messages = 100
+	s := newIndexScript(t)
+	text := strings.Repeat("\ufdfa", 300) // a ligature of 3 bytes that folds to 33
+	for range messages {
+		s.line("send ann #all " + text)
+	}
+	s.indexAll()
+	if size, texts := s.f.SearchIndexBytes(), uint64(messages*len(text)); size == 0 || size > texts/2 {
+		t.Errorf("the index has %d bytes for %d bytes of text", size, texts)
+	}
+}

@@ -19,19 +19,21 @@ type Index struct {
 // Span is the numbers from From up to, but not including, To.
 type Span struct{ From, To uint64 }
 
-// Add adds a text, whose number must be the greatest so far.
-func (x *Index) Add(number uint64, folded []byte) {
-	isLong, size := len(folded) > maxShortText, len(folded)
+// Add adds a text, whose number must be the greatest so far. Folding can make a text many times longer,
+// so the text gets memory for at most maxSize bytes. If it is longer, it has more false positives.
+func (x *Index) Add(number uint64, folded []byte, maxSize int) {
+	size := min(len(folded), maxSize)
+	isLong, inBlock := size > maxShortText, size
 	if isLong {
-		size = 0
+		inBlock = 0
 	}
-	if !x.fitsNewestBlock(number, size) {
+	if !x.fitsNewestBlock(number, inBlock) {
 		x.addBlock(number)
 	}
-	x.filled += size
+	x.filled += inBlock
 	s := x.newest()
 	if isLong {
-		s.addLong(number, folded)
+		s.addLong(number, folded, size)
 	} else {
 		s.addToBlock(len(s.starts)-1, folded)
 	}

@@ -33,7 +33,7 @@ func TestIndexMissesNoTextAndExcludesMostOthers(t *testing.T) {
 		rng, words, size := rand.New(rand.NewPCG(1, 1)), make(map[string]uint64), 0
 		for n := uint64(first); n < end; n++ {
 			text := randomText(rng, wordLen+rng.IntN(longest))
-			x.Add(n, text)
+			x.Add(n, text, len(text))
 			words[string(text[rng.IntN(len(text)-wordLen+1):][:wordLen])] = n
 			size += len(text)
 			if n%10 == 0 {
@@ -62,7 +62,7 @@ func TestIndexMissesNoTextAndExcludesMostOthers(t *testing.T) {
 
 func TestTextsBeforeTheIndexAlwaysPass(t *testing.T) {
 	var x Index
-	x.Add(5, []byte("hello"))
+	x.Add(5, []byte("hello"), 5)
 	if span := x.Previous(NewQuery([]string{"zeppelin"}), 6); span != (Span{0, 5}) {
 		t.Errorf("got %v", span)
 	}

@@ -56,8 +56,8 @@ func (s *segment) addToBlock(block int, folded []byte) {
 	}
 }
 
-func (s *segment) addLong(number uint64, folded []byte) {
-	f := make(filter, len(folded)*blockWords/blockBytes)
+func (s *segment) addLong(number uint64, folded []byte, size int) {
+	f := make(filter, size*blockWords/blockBytes)
 	f.add(folded)
 	s.long = append(s.long, longText{number, f})
 }
