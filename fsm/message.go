@@ -282,7 +282,7 @@ func (st *state) spaceToFree(send *sendCmd, isHistory bool, box mailboxMeta, siz
 	if !isHistory {
 		used = space(st.messages, st.textBytes) - st.historySpace
 	}
-	limit = st.mailboxQuota(send, isHistory, box.space()+size)
+	limit = st.mailboxQuota(send, isHistory, box.space(), box.space()+size)
 	return min(size, max(used+size, limit)-limit), limit
 }
 

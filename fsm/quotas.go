@@ -65,6 +65,10 @@ func (st *state) senderQuota(send *sendCmd, limit, used uint64) uint64 {
 // 1,700 messages of 100 bytes.
 const smallHistory = 1 << 20
 
+// historyStep keeps a large history from shrinking while the reserve is in use. It evicts whole messages, and so
+// usually frees more than it needs. To get the surplus back, it may grow up to the next multiple of historyStep.
+const historyStep = 128 << 10
+
 // unreservedSpace returns how much of each half of MailBytes large mailboxes may fill; see mailboxQuota.
 func (l *Limits) unreservedSpace() uint64 {
 	half := l.MailBytes / 2
@@ -87,22 +91,23 @@ func (f *FSM) HistorySpace() (used, quota uint64) {
 	return f.st.usedHistorySpace(), sender.quota(f.st.limits.unreservedSpace())
 }
 
-// mailboxQuota returns the cluster-wide space quota that applies to a new message. box is the
-// space that its mailbox will use. Limits.MailBytes is split into two independent halves: one for
+// mailboxQuota returns the cluster-wide space quota that applies to a new message. Its mailbox would grow
+// from before to after bytes of space. Limits.MailBytes is split into two independent halves: one for
 // unread messages, and one for the history of rooms and direct messages.
 //
 // A quarter of each half is reserved, and divided equally among the maximum number of mailboxes.
 // So every mailbox has room for a few short messages, however much large ones store. That is too
 // little for the room of a new incident, so small histories may use three quarters of their reserve.
-func (st *state) mailboxQuota(send *sendCmd, history bool, box uint64) uint64 {
+// The rest guarantees the equal share to a quarter of the maximum number of histories.
+func (st *state) mailboxQuota(send *sendCmd, history bool, before, after uint64) uint64 {
 	half, boxes := st.limits.MailBytes/2, st.limits.Users
 	if history {
 		boxes = maxRooms + maxAllDMs
 	}
-	if box <= half/4/max(boxes, 1) {
+	if after <= half/4/max(boxes, 1) {
 		return half
 	}
-	if history && box <= smallHistory {
+	if history && (after <= smallHistory || after/historyStep == before/historyStep) {
 		return send.as.quota(half - half/16)
 	}
 	return send.as.quota(st.limits.unreservedSpace())

@@ -67,6 +67,15 @@ func TestNewConversationsKeepTheirMessagesWhenHistoryIsFull(t *testing.T) {
 			t.Errorf("%q keeps %d of %d messages", name, kept, want)
 		}
 	}
+
+	// The large room must not pay for the reserve, although it can evict only whole messages.
+	before := f.st.directory.get("#old").space()
+	for range 500 {
+		a.say(ann, "#old", 1001)
+	}
+	if after := f.st.directory.get("#old").space(); after < before-space(2, 2000) || after > before+before/16 {
+		t.Errorf("the large room has gone from %d to %d bytes", before, after)
+	}
 }
 
 // attack is one random schedule of TestQuotas.
